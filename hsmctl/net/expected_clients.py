@@ -82,8 +82,12 @@ class ExpectedClients(Service):
 
     def is_listed_for(self, cluster: Cluster, host: str) -> bool:
         """Return whether the cluster's own table in the settings lists the host as a client."""
+        return host in self.listed_for(cluster)
+
+    def listed_for(self, cluster: Cluster) -> tuple[str, ...]:
+        """Return the clients in the cluster's own table in the settings."""
         table = self.context.cluster.get(cluster.cluster_id) or self.context.cluster.get(cluster.name)
-        return table is not None and host in (table.clients or ())
+        return tuple(table.clients or ()) if table else ()
 
     def _is_known_client(self, cluster: Cluster, host: str, targets: frozenset[str]) -> bool:
         return self.is_listed_for(cluster, host) or bool(targets & {cluster.cluster_id, *hsm_addresses(cluster)})

@@ -7,6 +7,7 @@ IAM. Somebody counts as an author only if their event names the changed object.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.errors import HsmctlError
@@ -27,8 +28,8 @@ class ChangeAuthors(Service):
 
     def find(
         self, changes: Sequence[SnapshotChange], before: PostureSnapshot, after: PostureSnapshot
-    ) -> tuple[Mapping[str, str], tuple[str, ...]]:
-        """Return the authors by the name of each changed object, and a line for each source that could not be read.
+    ) -> tuple[tuple[SnapshotChange, ...], tuple[str, ...]]:
+        """Return the changes with their authors, and a line for each source that could not be read.
 
         The search covers the time between the snapshots `before` and `after`, but at most the 90 days of CloudTrail's
         history. An author that was not found is an empty text.
@@ -36,17 +37,20 @@ class ChangeAuthors(Service):
         since = max(before.at, after.at - HISTORY)
         clusters = dict.fromkeys(change.scope for change in changes if change.scope != after.account)
         events, unread = self._read_events(clusters, since, after.at)
-        authors = {
-            change.name: _join_callers(event.who for event in events if _is_about(event, change)) for change in changes
-        }
         iam_authors, unread_iam = self._find_iam_authors(changes, since, after.at)
-        return {**authors, **iam_authors}, (*unread, *unread_iam)
+        attributed = []
+        for change in changes:
+            # An object of the account, such as a key store, can be in the timeline of any cluster.
+            candidates = (event for cluster_id, event in events if change.scope in (cluster_id, after.account))
+            who = _join_callers(event.who for event in candidates if _is_about(event, change))
+            attributed.append(replace(change, who=iam_authors.get(change.name, who)))
+        return tuple(attributed), (*unread, *unread_iam)
 
     def _read_events(
         self, clusters: Iterable[str], since: datetime, until: datetime
-    ) -> tuple[list[TimelineEvent], list[str]]:
-        """Return the successful events of these clusters, latest first, and the sources that could not be read."""
-        events: list[TimelineEvent] = []
+    ) -> tuple[list[tuple[str, TimelineEvent]], list[str]]:
+        """Return the successful events with their clusters, latest first, and the sources that could not be read."""
+        events: list[tuple[str, TimelineEvent]] = []
         unread: list[str] = []
         for cluster_id in clusters:
             try:
@@ -54,12 +58,12 @@ class ChangeAuthors(Service):
             except HsmctlError as error:
                 unread.append(f"timeline of {cluster_id}: {error}")
                 continue
-            events += timeline.happenings
+            events += [(cluster_id, event) for event in timeline.happenings if not event.failed]
             unread += [
                 f"timeline of {cluster_id}, {source.name}: {source.error or source.remark}"
                 for source in timeline.unread
             ]
-        return sorted((event for event in events if not event.failed), key=lambda event: event.at, reverse=True), unread
+        return sorted(events, key=lambda entry: entry[1].at, reverse=True), unread
 
     def _find_iam_authors(
         self, changes: Sequence[SnapshotChange], since: datetime, until: datetime

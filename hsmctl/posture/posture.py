@@ -42,6 +42,7 @@ from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
+from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.exposure import Registered, find_exposure
@@ -197,6 +198,7 @@ class PostureChecks(Service):
                 at=now,
                 status=Ok(status),
                 client_hosts=self.connection.host_names(status.cluster, self.connection.clients.names()),
+                listed_hosts=self.use(ExpectedClients).listed_for(status.cluster),
                 admins_with_key=frozenset(self.connection.context_of(status.cluster).admin_keys),
                 certificates=self._certificate_findings(status, needed),
                 **_facts_for_class(ClusterFacts, {**account_outcomes, **outcomes[status.cluster.cluster_id]}),

@@ -6,17 +6,26 @@ import json
 import shlex
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 
+import jmespath
 import pytest
 from support.command_run import hsmctl
 from support.initialization import certificates
-from support.world import CLUSTER, HSMS, NOW, World, lab_context
+from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
+from hsmctl.posture.authors import ChangeAuthors
+from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.identity import PolicyStatement, Principal, statements_of
-from hsmctl.posture.rules.records import Recipient
+from hsmctl.posture.rules.records import EventWatch, Recipient
+from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
+from hsmctl.posture.rules.snapshot_change import differences
+from hsmctl.status.timeline import Timelines
 
+SECOND = "cluster-copy2345677"
 EVERYTHING = (PolicyStatement(allows=True, actions=("*",)),)
 
 
@@ -125,7 +134,81 @@ def test_the_fix_for_one_cluster_keeps_the_denial_for_another() -> None:
     assert first_cluster.security_group in findings(world, "IA-05")[0]["fix"]
 
 
-def test_the_endpoint_of_the_fix_serves_all_who_get_its_address() -> None:
+def test_the_endpoint_of_the_fix_admits_every_range_of_the_vpc_and_no_other() -> None:
     world = World()
     world.account.api_endpoints = frozenset
-    assert "--port 443 --cidr 0.0.0.0/0" in findings(world, "NW-06")[0]["fix"]
+    words = shlex.split(findings(world, "NW-06")[0]["fix"])
+    states = {"10.0.0.0/16": "associated", "100.64.0.0/16": "associated", "10.9.0.0/16": "disassociated"}
+    ranges = [{"CidrBlock": cidr, "CidrBlockState": {"State": state}} for cidr, state in states.items()]
+    (rule,) = jmespath.search(words[words.index("--query") + 1], {"Vpcs": [{"CidrBlockAssociationSet": ranges}]})
+    assert rule["IpRanges"] == [{"CidrIp": "10.0.0.0/16"}, {"CidrIp": "100.64.0.0/16"}]
+
+
+def test_a_trail_that_is_never_readable_does_not_hide_a_change_of_another(tmp_path) -> None:
+    world = World()
+    unreadable = replace(world.account.trail, name="organization", unread="cloudtrail:GetTrailStatus denied")
+    world.account.trails = lambda: (world.account.trail, unreadable)
+    hsmctl(world, "posture", "snapshot", "--baseline", folder=tmp_path)
+    change_trail(is_logging=False)(world)
+    assert [change["name"] for change in compare(world, tmp_path)["changes"]] == ["all"]
+
+
+@pytest.mark.parametrize(
+    ("partial", "words"), [(["old"], ["removed"]), (["new"], ["added"]), (["old", "new"], ["added", "removed"])]
+)
+def test_a_partial_reading_hides_only_the_changes_that_it_could_explain(world, tmp_path, partial, words) -> None:
+    (baseline,) = (tmp_path / "posture").iterdir()
+    document = json.loads(baseline.read_text())
+    rule = {"kind": "network rule", "scope": CLUSTER}
+    for name in ("old", "new"):
+        document["data"]["objects"] = [{**rule, "name": f"sg-1 in 2223 sg-{name}", "values": {}}]
+        document["data"]["unread"] = [{**rule, "why": "a prefix list is denied"}] if name in partial else []
+        (tmp_path / name).write_text(json.dumps(document))
+    ran = hsmctl(world, "posture", "diff", str(tmp_path / "old"), str(tmp_path / "new"), "-o", "json")
+    assert [change["word"] for change in ran.document["data"]["changes"]] == words
+
+
+def test_a_snapshot_with_an_unknown_kind_of_object_is_compared(world, tmp_path) -> None:
+    (baseline,) = (tmp_path / "posture").iterdir()
+    baseline.write_text(baseline.read_text().replace('"trail"', '"other"'))
+    assert hsmctl(world, "posture", "diff", folder=tmp_path).code == ExitCode.NO
+
+
+def with_second_cluster():
+    world = World()
+    hsms = (hsm("hsm-ddddddddddd", ZONES[0], "127.16.8.10"),)
+    world.plane.held[SECOND] = replace(world.plane.held[CLUSTER], cluster_id=SECOND, hsms=hsms, tags={})
+    return world
+
+
+def test_a_listed_host_that_serves_another_cluster_fails_the_audit() -> None:
+    world = with_second_cluster()
+    world.clients.hosts["app2"] = ("127.16.8.10",)
+    clients = (ClientEntry(name="app1"), ClientEntry(name="app2"))
+    context = replace(lab_context(), clients=clients, cluster={CLUSTER: ClusterEntry(clients=("app1", "app2"))})
+    ran = hsmctl(world, "posture", "check", CLUSTER, "--rule", "AV-09", context=context)
+    assert ran.code == ExitCode.NO
+    assert SECOND in ran.out
+
+
+def test_the_author_of_a_change_is_sought_in_its_own_cluster() -> None:
+    def collect(cluster_id, *_):
+        event = SimpleNamespace(at=NOW, failed="", on=("app",), who=f"admin of {cluster_id}")
+        return SimpleNamespace(happenings=[event], unread=())
+
+    connection = World().hsmctl()
+    connection.outside[Timelines] = SimpleNamespace(collect=collect)
+    users = tuple(SnapshotObject(kind="user", name="app", scope=scope, values={}) for scope in (CLUSTER, SECOND))
+    before = PostureSnapshot(account="111122223333", region="eu-central-1", at=NOW, objects=users, unread=())
+    after = replace(before, objects=())
+    changes, _ = connection.use(ChangeAuthors).find(differences(before, after), before, after)
+    assert [change.who for change in changes] == [f"admin of {CLUSTER}", f"admin of {SECOND}"]
+
+
+@pytest.mark.parametrize(
+    ("operations", "name"), [({"DeleteHsm"}, "cloudhsm-all-deletions"), (DELETIONS, "cloudhsm-deletions")]
+)
+def test_the_fix_leaves_an_event_rule_with_another_pattern_alone(operations, name) -> None:
+    world = World()
+    world.account.watches = lambda: (EventWatch(name="cloudhsm-deletions", operations=operations, recipients=()),)
+    assert f"put-rule --name {name} " in findings(world, "LG-08")[0]["fix"]

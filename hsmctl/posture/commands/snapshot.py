@@ -34,7 +34,7 @@ from hsmctl.posture.commands.check import posture_checks, posture_timeout
 from hsmctl.posture.io.snapshot_files import read_snapshot
 from hsmctl.posture.posture import PostureOptions
 from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
-from hsmctl.posture.rules.snapshot_change import SnapshotChange, describe_unread, differences, values_text, with_authors
+from hsmctl.posture.rules.snapshot_change import SnapshotChange, describe_unread, differences, values_text
 
 _SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 """The kind of file that `--out` writes. It may replace only an earlier snapshot."""
@@ -106,8 +106,7 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
     changes = differences(before, after)
     unread = tuple[str, ...]()
     if changes and new is None:
-        authors, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
-        changes = with_authors(changes, authors)
+        changes, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
     shown = PostureDiff(
         since=before.at, until=after.at, changes=changes, not_compared=describe_unread(before, after), unread=unread
     )

@@ -241,7 +241,9 @@ def check_deletion_alerts(watches: Sequence[EventWatch], facts: AccountFacts) ->
             _best((finding for operations, finding in watch_findings if operation in operations), unwatched), []
         ).append(operation)
     for finding, operations in operations_by_finding.items():
-        fix = finding.fix or (_create_event_rule_commands(facts) if finding.outcome is PostureOutcome.BROKEN else "")
+        fix = finding.fix or (
+            _create_event_rule_commands(watches, facts) if finding.outcome is PostureOutcome.BROKEN else ""
+        )
         yield replace(finding, says=f"{', '.join(operations)}: {finding.says}", fix=fix)
 
 
@@ -274,18 +276,21 @@ def _judge_watch(watch: EventWatch, trails: Sequence[Trail], facts: AccountFacts
     )
 
 
-def _create_event_rule_commands(facts: AccountFacts) -> str:
+def _create_event_rule_commands(watches: Sequence[EventWatch], facts: AccountFacts) -> str:
     """Return the commands that create an EventBridge rule for deletions, and an SNS topic that it notifies."""
     name = "cloudhsm-deletions"
+    if any(watch.name == name and watch.operations != DELETIONS for watch in watches):  # this fix did not create it
+        name = "cloudhsm-all-deletions"
     topic, topic_commands = _new_topic(name, facts.region, facts.account)
     policy = policy_argument(
         {"Principal": {"Service": "events.amazonaws.com"}, "Action": "sns:Publish", "Resource": topic}
     )
     pattern = json_argument({"source": ["aws.cloudhsm"], "detail": {"eventName": sorted(DELETIONS)}})
-    return aws(
+    commands = aws(
         facts.region,
         *topic_commands,
         f"sns set-topic-attributes --topic-arn {topic} --attribute-name Policy --attribute-value {policy}",
         f"events put-rule --name {name} --event-pattern {pattern} --state ENABLED",
         f"events put-targets --rule {name} --targets Id={name},Arn={topic}",
     )
+    return commands + f"  # if a rule or topic {name} exists, this replaces its pattern or policy"

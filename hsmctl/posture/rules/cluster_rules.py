@@ -330,7 +330,7 @@ def check_zone_loss(cluster: Cluster, facts: ClusterFacts) -> Iterator[PostureFi
     needs="clients",
 )
 def check_client_hosts(
-    hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], _: ClusterFacts
+    hosts: Mapping[str, Outcome[tuple[ClientFinding, ...]]], facts: ClusterFacts
 ) -> Iterator[PostureFinding]:
     """Check that each client host passes `client check` (AV-09)."""
     if not hosts:
@@ -339,7 +339,9 @@ def check_client_hosts(
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
         # The check `cluster` fails for a component that lacks this cluster; `addresses` runs for one that has it.
-        elif {check.what for check in outcome.value} & {"cluster", "addresses"} == {"cluster"}:
+        elif {check.what for check in outcome.value} & {"cluster", "addresses"} == {
+            "cluster"
+        } and host not in facts.listed_hosts:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
             findings = (_client_finding(check) for check in outcome.value if check.level is not FindingLevel.OK)

@@ -99,6 +99,8 @@ class ClusterFacts:
     """What `hsmctl status` reports about the cluster. It is read for every check."""
     client_hosts: tuple[str, ...] = ()
     """The names of the cluster's client hosts that hsmctl can log in to."""
+    listed_hosts: tuple[str, ...] = ()
+    """The hosts that the cluster's own table in the settings lists."""
     admins_with_key: frozenset[str] = frozenset()
     """The admins whose MFA key is named in the configuration."""
     certificates: Sequence[Problem] | None = None

@@ -181,7 +181,7 @@ def _run_rule(rule: PostureRule, facts: ClusterFacts | AccountFacts) -> Iterator
         findings = tuple(rule.judge(value, facts))
         passes = {finding.outcome for finding in findings} == {PostureOutcome.KEPT}
         if passes and isinstance(value, CoverageReport) and not value.evidence.reaches_all:
-            says = f"{value.evidence.host} is not connected to every HSM"
+            says = f"{value.evidence.host} was not seen to be connected to every HSM"
             findings = (unknown(says, fix=Command("sync check", cluster=SAME_CLUSTER)),)
         yield from findings or (not_applicable("the cluster has no active HSMs"),)
 

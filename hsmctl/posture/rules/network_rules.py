@@ -280,8 +280,8 @@ def check_flow_logs(logged_ids: frozenset[str], facts: ClusterFacts) -> Iterator
 def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the VPC has an endpoint for the CloudHSM API (NW-06).
 
-    The fix also creates a security group that admits HTTPS from any address. The endpoint is private, but its DNS
-    name applies to every range of the VPC and to networks that use its resolver, which would otherwise lose the API.
+    The fix also creates a security group that admits HTTPS from every range of the VPC, to which the private DNS name
+    applies. Other networks are not admitted, because their requests would then meet IAM conditions on aws:SourceVpc.
     """
     vpc = facts.cluster.vpc_id
     region = facts.cluster.region
@@ -291,12 +291,16 @@ def check_api_endpoint(vpcs_with_endpoint: frozenset[str], facts: ClusterFacts) 
     create_group = f"ec2 create-security-group --vpc-id {vpc} --group-name cloudhsm-api --description 'CloudHSM API'"
     create_endpoint = aws(
         region,
-        "ec2 authorize-security-group-ingress --group-id $group --protocol tcp --port 443 --cidr 0.0.0.0/0",
+        'ec2 authorize-security-group-ingress --group-id $group --ip-permissions "$rules"',
         f"ec2 create-vpc-endpoint --vpc-endpoint-type Interface --vpc-id {vpc} --service-name "
         f"com.amazonaws.{region}.cloudhsmv2 --subnet-ids {' '.join(facts.cluster.subnets.values())} "
         "--security-group-ids $group --private-dns-enabled",
     )
-    fix = "group=$(" + aws(region, f"{create_group} --query GroupId --output text") + ") && " + create_endpoint
+    ranges = 'CidrBlockAssociationSet[?CidrBlockState.State==`"associated"`].{CidrIp:CidrBlock}'
+    rules = f'Vpcs[].{{IpProtocol:`"tcp"`,FromPort:`443`,ToPort:`443`,IpRanges:{ranges}}}'
+    fix = "rules=$(" + aws(region, f"ec2 describe-vpcs --vpc-ids {vpc} --query '{rules}' --output json") + ") && "
+    fix += "group=$(" + aws(region, f"{create_group} --query GroupId --output text") + ") && " + create_endpoint
+    fix += "  # also admit networks that use the DNS of this VPC; IAM then sees aws:SourceVpc instead of aws:SourceIp"
     says = f"this account has no endpoint with private DNS for cloudhsmv2 in {vpc}"
     yield _excuse_in_shared_vpc(broken(says, vpc, fix), facts)
 

@@ -153,10 +153,10 @@ class _ScopeFacts:
             elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
                 yield from _unread_policies(fact.value.evidence, self.scope)
             elif isinstance(fact, Ok) and isinstance(fact.value, NetworkAccess):
-                for why in fact.value.unread[:1]:
+                for why in dict.fromkeys(fact.value.unread):
                     yield UnreadKind(kind=ObjectKind.NETWORK_RULE.value, scope=self.scope, why=why)
             elif isinstance(fact, Ok) and ObjectKind.TRAIL in source.kinds:
-                reasons = (trail.unread for trail in fact.value if trail.unread)
+                reasons = (f"{trail.name}: {trail.unread}" for trail in fact.value if trail.unread)
                 yield from (UnreadKind(kind=ObjectKind.TRAIL.value, scope=self.scope, why=why) for why in reasons)
 
 

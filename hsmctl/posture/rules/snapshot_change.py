@@ -6,7 +6,7 @@ An object is identified by its kind, its name and its scope, which is the id of 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 
 from hsmctl.base.findings import RuleSeverity
@@ -54,12 +54,12 @@ _SEVERITIES: Mapping[str, Mapping[ChangeWord, RuleSeverity]] = {
 
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
-    """Return the changes, worst first. What either snapshot could not read or does not cover is left out."""
+    """Return the changes, worst first. What a failed read could explain, or a snapshot does not cover, is left out."""
     severities = list(RuleSeverity)
-    kinds = list(ObjectKind)
+    kinds = {kind.value: rank for rank, kind in enumerate(ObjectKind)}
     changes = sorted(
         _find_changes(old, new),
-        key=lambda change: (severities.index(change.severity), kinds.index(ObjectKind(change.kind)), change.name),
+        key=lambda change: (severities.index(change.severity), kinds.get(change.kind, len(kinds)), change.name),
     )
     return tuple(changes)
 
@@ -82,22 +82,21 @@ def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ..
     return tuple(dict.fromkeys(lines))
 
 
-def with_authors(changes: tuple[SnapshotChange, ...], who: Mapping[str, str]) -> tuple[SnapshotChange, ...]:
-    """Return the changes with their authors; `who` has the author by the name of each object."""
-    return tuple(replace(change, who=who.get(change.name, "")) for change in changes)
-
-
 def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
-    unread = {(unread_kind.kind, unread_kind.scope) for unread_kind in (*old.unread, *new.unread)}
+    # A read that failed alike both times explains no difference in the rest.
+    old_gaps = {(unread.kind, unread.scope) for unread in old.unread if unread not in new.unread}
+    new_gaps = {(unread.kind, unread.scope) for unread in new.unread if unread not in old.unread}
     before = _index_objects(old)
     after = _index_objects(new)
     for key in dict.fromkeys((*before, *after)):
         old_item = before.get(key)
         new_item = after.get(key)
         latest = new_item or old_item
-        if latest is None or (latest.kind, latest.scope) in unread:
+        if latest is None or not (old.covers(latest.scope) and new.covers(latest.scope)):
             continue
-        if not (old.covers(latest.scope) and new.covers(latest.scope)):
+        if new_item and (latest.kind, latest.scope) in old_gaps:
+            continue
+        if old_item and (latest.kind, latest.scope) in new_gaps:
             continue
         if old_item is None:
             yield _make_change(ChangeWord.ADDED, latest, values_text(latest))

@@ -61,7 +61,7 @@ WEAKNESSES: Mapping[str, Weakness] = {
     "LG-08 none": Weakness("", "sns set-topic-attributes, events put-rule, events put-targets"),
     "LG-10": Weakness("", "kms create-key, cloudtrail update-trail"),
     "NW-05": Weakness("", "ec2 create-flow-logs"),
-    "NW-06": Weakness("", "ec2 create-security-group, ec2 create-vpc-endpoint"),
+    "NW-06": Weakness("", "ec2 describe-vpcs, ec2 create-security-group, ec2 create-vpc-endpoint"),
     "AV-11": Weakness("", "cluster tag"),
     "BK-03": Weakness("", "backup copy"),
     "BK-05": Weakness(f"{_FAULT} backup-taken && hsmctl backup delete BACKUP", "backup restore"),
