@@ -12,14 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.findings import Finding
+from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.records import check_no_clash, note_certificates, read_records
-from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
@@ -34,6 +33,7 @@ from hsmctl.integration.rules.finding import bad, required
 from hsmctl.integration.rules.host_commands import HostCommand, key_store_commands, service_commands
 from hsmctl.integration.rules.integration import (
     BY_REFERENCE,
+    CERTIFIED,
     RECORD,
     SERVERS,
     HsmLibrary,
@@ -42,12 +42,13 @@ from hsmctl.integration.rules.integration import (
     format_record,
     parse_record,
 )
-from hsmctl.integration.rules.key_checks import handshake_finding
+from hsmctl.integration.rules.key_checks import certificate_finding, handshake_finding
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, RestartInputs
-from hsmctl.integration.server_configuration import other_sites
+from hsmctl.integration.server_configuration import other_sites, serves_other_sites
 from hsmctl.integration.service_keys import ServiceKeys, open_planned_keys
+from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
 from hsmctl.integration.token_environment import redact_token_values, stored_values, token_values
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
@@ -82,22 +83,27 @@ class ServiceHostStep:
         """Run the step, and roll back the change if it fails on the host.
 
         A failure on the host is a Conflict, and has one of three results. If the step makes or deletes the backup,
-        there is nothing to roll back, and the Conflict is passed on. If no file can have changed yet, only the backup
-        is deleted. Otherwise the earlier state is restored. The last two cases raise OperationFailed, which closes the
+        there is nothing to roll back, and the Conflict is passed on. If no file can have changed yet, only the token
+        is restored. Otherwise the files are restored too. The last two cases raise OperationFailed, which closes the
         operation, so that it cannot be resumed.
 
         Also raises Conflict if the host or its record is not the one that was planned for.
         """
         self._check_host()
+        touched_service = self.step.action == IntegrationAction.CHECK_SERVICE
         try:
+            if self.step.action == IntegrationAction.RESTART_SERVICE:
+                self.test()  # after an interruption, the PIN or the configuration may no longer work
+                touched_service = True
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
             if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
                 raise
             if not self._may_have_written():
+                self._restore_token()
                 self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
-            raise OperationFailed(error.what, error.why, self._roll_back()) from error
+            raise OperationFailed(error.what, error.why, self._roll_back(touched_service=touched_service)) from error
 
     def save(self) -> None:
         """Back up every file that the change can touch, in a private folder on the host."""
@@ -117,7 +123,7 @@ class ServiceHostStep:
         of the token's environment variables (`token_values`); `check_text` refuses values that the files cannot hold.
         AWS's OpenSSL libraries (`BY_REFERENCE`) also need a PEM file that points to each key.
 
-        The checks that protect other integrations, files, sites and key stores are repeated first.
+        The plan's checks of the host and the client are repeated first.
 
         `file_changes` then turns the old parts into the new ones. `own_parts` are the old ones without the files that
         somebody has replaced with their own. Files that hsmctl only edits are read again, so that changes made since
@@ -131,6 +137,10 @@ class ServiceHostStep:
         installed = self._read_installed_record()
         if after:
             check_no_clash(after, read_records(self.host, after.host))
+            for precondition in preconditions_of(
+                EnvironmentChecks(self.connection, self.host, after).findings_with_access()
+            ):
+                precondition.check()
             service_keys = self._open_keys()
             values = token_values(self.connection, self.host, after)
             check_text(after, values)
@@ -141,22 +151,31 @@ class ServiceHostStep:
             *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
         ).check()
         self._check_sites(installed)
-        if after and (sqlnet := host_files.get(oracle.sqlnet_file(after))):
-            required(*oracle.NO_OTHER_KEY_STORE, [oracle.wallet_finding(after, sqlnet.content)]).check()
         files.write(file_changes(integration.name, own_parts(change.before, host_files), parts, host_files))
         self._run_commands(key_store_commands(after) if after else ())
 
     def test(self) -> None:
-        """Run the product's configuration tests, such as `nginx -t`."""
+        """Check that the certificates are still valid, and run the product's tests, such as `nginx -t`."""
+        after = self.change.after
+        for key in after.keys if after and after.product in CERTIFIED else ():
+            leaf = read_certificates(key.certificate, "the plan")[0]
+            finding = certificate_finding(
+                self.change.integration, key, leaf, leaf.public_key, self.connection.clock.now()
+            )
+            if finding.level is FindingLevel.BAD:
+                raise Conflict(f"{key.label} has no valid certificate", finding.says)
         self._run_commands(self.change.tests)
 
     def restart(self) -> None:
-        """Restart, reload or stop the service. A service that was started since the plan is restarted."""
+        """Restart, reload or stop the service. It is restarted if a planned reload or stop is no longer safe."""
         self._check_sites(self.change.after)
+        integration = self.change.integration
         verb = RestartInputs.of(self.step.inputs).verb
-        if not self.change.running and self.host.service(self.change.integration).processes:
+        if verb == "reload" and self.host.service(integration).outdated:
             verb = "restart"
-        self._run_commands(service_commands(self.change.integration, verb))
+        if verb == "stop" and self._is_service_needed():
+            verb = "restart"
+        self._run_commands(service_commands(integration, verb))
 
     def check(self) -> None:
         """Wait until the server completes a TLS handshake with each key; raise Conflict on timeout."""
@@ -182,6 +201,13 @@ class ServiceHostStep:
         for cluster_id in cluster_ids - {""}:
             with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
                 note_certificates(self.connection, cluster_id, host_name, read_records(self.host, host_name))
+
+    def _is_service_needed(self) -> bool:
+        """Return whether the service is running, and was started since the plan or serves other sites."""
+        integration = self.change.integration
+        if not self.host.service(integration).processes:
+            return False
+        return not self.change.running or serves_other_sites(self.host, integration)
 
     def _check_host(self) -> None:
         """Raise Conflict if the host lacks this operation's backup, or has a record that the plan does not expect.
@@ -245,7 +271,7 @@ class ServiceHostStep:
         if (after := self.change.after) and after.product in SERVERS:
             required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
-    def _roll_back(self) -> str:
+    def _roll_back(self, *, touched_service: bool) -> str:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
         integration = self.change.integration
@@ -253,7 +279,7 @@ class ServiceHostStep:
         hint = "the previous files were restored; fix the cause and run the command again"
         try:
             self._restore_token()
-            if self.step.action in (IntegrationAction.RESTART_SERVICE, IntegrationAction.CHECK_SERVICE):
+            if touched_service:
                 self._run_commands(service_commands(integration, "restart" if change.running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"
@@ -297,14 +323,16 @@ class ServiceHostStep:
     def _restore_token(self) -> None:
         """Put back the certificates that the plan replaced on the token.
 
-        Only SunPKCS11 keeps certificates there, and only a key that is in use both before and after can have lost its
-        old one.
+        Only SunPKCS11 keeps certificates there. The earlier record is used too, because a step that was interrupted
+        has not reported what it replaced.
         """
         before = self.change.before
         after = self.change.after
         if before and after and before.library is HsmLibrary.SUNPKCS11:
             for key in (old for old in before.keys if any(old.identity == new.identity for new in after.keys)):
                 self._open_keys().store_certificates(key)
+        for key in self.change.replaced:
+            self._open_keys().store_certificates(key)
 
     def _delete_backup(self, remaining: Integration | None) -> None:
         """Delete the backup, hsmctl's empty folders, and a copy of the lab's keys that is no longer needed.

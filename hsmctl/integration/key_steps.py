@@ -25,7 +25,7 @@ from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
 from hsmctl.integration.rules.libraries import check_algorithm
-from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
+from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, name_of
 from hsmctl.key.certificate_issuer import CertificateIssuer
@@ -116,7 +116,11 @@ class KeyPlanner:
                 )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
-        """Yield a warning for each certificate chain that lacks an issuer."""
+        """Yield a warning for each certificate chain that lacks an issuer, and for options without effect."""
+        source = self.options.certificates
+        has_options = source.subject or source.days != CertificateSource().days
+        if has_options and not (source.ca_key or source.self_signed):
+            yield "--days and --subject have no effect, because no certificate is issued"
         for key in (candidate for candidate in integration.keys if candidate.certificate):
             finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
             if finding.level is FindingLevel.WARN:
@@ -295,9 +299,9 @@ class ServiceKeyStep:
         return {f"{self._key.kind}.crt": pem.decode()}
 
     def store(self) -> StepResults:
-        """Store the certificate and its issuers on the token."""
-        self.hsm.store_certificates(self._key)
-        return {}
+        """Store the certificate and its issuers on the token, and return the replaced certificate for a rollback."""
+        replaced = self.hsm.store_certificates(self._key)
+        return {f"replaced-{self._key.kind}.crt": replaced} if replaced else {}
 
     def _issue_with_ca(self, ca_key: str) -> bytes:
         """Sign the certificate with the CA's key, as the crypto user of the context."""

@@ -37,7 +37,7 @@ from hsmctl.integration.rules.file_parts import differences, file_changes
 from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts, parts_of
 from hsmctl.integration.rules.finding import required, unread
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
-from hsmctl.integration.rules.host_checks import access_finding, limit_findings
+from hsmctl.integration.rules.host_checks import limit_findings
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, Product
 from hsmctl.integration.rules.libraries import choose_library
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
@@ -45,25 +45,14 @@ from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, host_steps
 from hsmctl.integration.rules.web_servers import CHROOT
-from hsmctl.integration.server_configuration import other_sites
+from hsmctl.integration.server_configuration import other_sites, serves_other_sites
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, open_planned_keys
-from hsmctl.integration.surroundings import EnvironmentChecks
+from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
 from hsmctl.integration.token_environment import configured_values, token_values
 
 _LIBP11_MAX_PIN_BYTES = 32
 """The libp11 engine truncates a longer PIN, so that every login would fail."""
 _STEPS_THAT_LOG_IN = (*KEY_STEPS, IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
-_REQUIREMENTS = {
-    "cluster": ("the cluster can be read", "cannot read the cluster"),
-    "client": ("the CloudHSM client is configured", "the CloudHSM client is not configured correctly"),
-    "access": ("the service's user can load the library", "the service's user cannot load the library"),
-    "workers": ("the cluster accepts a connection from every worker", "too many worker processes"),
-    "sessions": ("every thread can have a session", "too many threads"),
-    "Oracle": ("AWS supports this release of Oracle", "AWS does not support this release of Oracle"),
-    "library": ("Oracle finds only one library", "Oracle may load the wrong library"),
-    "wallet": oracle.NO_OTHER_KEY_STORE,
-}
-"""The two texts of a precondition, by the name of its check: what must hold, and the problem if it does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +103,8 @@ class IntegrationPlans(Service):
         `file_changes` leads from the files and marked blocks that hsmctl still owns (`own_parts`) to none. A file that
         somebody has replaced with their own is kept, with a warning. Broken symbolic links are read too (`dangling`),
         because hsmctl must not delete or replace them either.
+
+        A service that hsmctl started is stopped again, unless it is enabled at boot or serves other sites.
         """
         integration = self.use(IntegrationRecords).find(name, host_name)
         with self.use(ServiceHosts).open(integration.host) as host:
@@ -123,13 +114,15 @@ class IntegrationPlans(Service):
                 integration=integration, before=integration, removes=True, running=bool(service.processes)
             )
             host_files = host.files.read(change.paths, dangling=True)
+            is_needed = service.enabled or not integration.started or serves_other_sites(host, integration)
         files = file_changes(name, own_parts(integration, host_files), (), host_files)
         kept_file_warnings = (
             f"{path} is kept, because hsmctl did not write it"
             for path in foreign_files(integration, parts_of(integration), integration, host_files)
         )
         warnings = (*_removal_warnings(integration), *kept_file_warnings)
-        return self._build_plan(f"remove {integration}", change, host_steps(change, files, service), (), warnings)
+        steps = host_steps(change, files, service, stops=not (change.running and is_needed))
+        return self._build_plan(f"remove {integration}", change, steps, (), warnings)
 
     def _complete_settings(
         self, integration: Integration, options: IntegrationOptions, before: Integration | None, host: ServiceHost
@@ -233,17 +226,8 @@ class IntegrationPlans(Service):
             host_files,
         )
         foreign_paths = foreign_files(integration, parts_of(integration), change.before, host_files)
-        surroundings = EnvironmentChecks(self.connection, host, integration)
-        findings = [
-            *surroundings.findings(),
-            access_finding(integration, host.inaccessible_paths(integration.user, surroundings.needed_files())),
-        ]
+        findings = EnvironmentChecks(self.connection, host, integration).findings_with_access()
         findings += [finding for finding in limit_findings(service) if finding.fix and integration.cluster_id]
-        preconditions = [
-            required(*_REQUIREMENTS[finding.what], [finding])
-            for finding in findings
-            if finding.level is not FindingLevel.WARN
-        ]
         warnings = [
             f"{finding.says} (" + finding.fix + ")" for finding in findings if finding.level is FindingLevel.WARN
         ]
@@ -255,7 +239,7 @@ class IntegrationPlans(Service):
             (
                 *site_preconditions,
                 required(*NO_FILE_REPLACED, [foreign_finding(integration, foreign_paths)]),
-                *preconditions,
+                *preconditions_of(findings),
                 *key_planner.preconditions(integration),
             ),
             (*site_warnings, *warnings, *key_planner.warnings(integration), *_setup_warnings(change, host_files)),

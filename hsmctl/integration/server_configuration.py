@@ -13,12 +13,13 @@ import re
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
+from hsmctl.base.errors import Conflict
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules.apache_sites import ApacheConfiguration
 from hsmctl.integration.rules.file_parts import OwnFile, blank_out_block
 from hsmctl.integration.rules.files import parts_of
 from hsmctl.integration.rules.host import layout_of, main_file
-from hsmctl.integration.rules.integration import Integration, Product
+from hsmctl.integration.rules.integration import SERVERS, Integration, Product
 from hsmctl.integration.rules.listeners import (
     MAX_DEPTH,
     Listener,
@@ -76,6 +77,14 @@ def other_sites(host: ServiceHost, integration: Integration, installed: Integrat
         installed=installed,
         wrote=has_files_without_record,
     )
+
+
+def serves_other_sites(host: ServiceHost, integration: Integration) -> bool:
+    """Return whether others need the server. That is assumed if its configuration cannot be read."""
+    try:
+        return integration.product in SERVERS and other_sites(host, integration, integration).are_in_use
+    except Conflict:
+        return True
 
 
 @dataclass(frozen=True, slots=True)

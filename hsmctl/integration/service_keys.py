@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -236,8 +237,8 @@ class ServiceKeys:
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
         self._user_connection.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
 
-    def store_certificates(self, key: ServiceKey) -> None:
-        """Store the key's certificate and its issuers on the token.
+    def store_certificates(self, key: ServiceKey) -> str:
+        """Store the key's certificate and its issuers on the token; return the replaced certificate as PEM, if any.
 
         SunPKCS11 needs exactly one certificate with the key's id, and looks for the issuers on the token too.
         """
@@ -246,8 +247,9 @@ class ServiceKeys:
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
-            _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
+            replaced = _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
             self._user_connection.use(CertificateNotes).note_stored(replica, token)
+        return replaced
 
     def check_presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Check that the keys are on every HSM.
@@ -306,15 +308,18 @@ def _single_reference(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
     return reported[0].reference
 
 
-def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> None:
-    """Make this the only certificate with its label and id on the token, unless it already is."""
+def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> str:
+    """Make this the only certificate with its label and id on the token; return the replaced ones as PEM."""
     identity_attributes: dict[str, bytes | int] = {
         "class": CLASS_NUMBERS[ObjectClass.CERTIFICATE],
         "label": label,
         "id": key_id,
     }
     stored = token.objects.find(identity_attributes)
-    if [token.objects.values(handle).get("value") for handle in stored] != [certificate.template["value"]]:
-        for handle in stored:
-            token.objects.destroy(handle)
-        token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})
+    values = [token.objects.values(handle).get("value") for handle in stored]
+    if values == [certificate.template["value"]]:
+        return ""
+    for handle in stored:
+        token.objects.destroy(handle)
+    token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})
+    return "".join(ssl.DER_cert_to_PEM_cert(value) for value in values if isinstance(value, bytes))

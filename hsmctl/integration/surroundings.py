@@ -6,7 +6,7 @@ These are the cluster, the configuration of the CloudHSM client, SELinux, and fo
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from hsmctl.access.client_checks import ClientChecks
@@ -15,16 +15,38 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Connection
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import oracle
-from hsmctl.integration.rules.finding import bad, ok, unread
+from hsmctl.integration.rules.finding import bad, ok, required, unread
 from hsmctl.integration.rules.host import HostFile, version_of
-from hsmctl.integration.rules.host_checks import selinux_findings
+from hsmctl.integration.rules.host_checks import access_finding, selinux_findings
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.key_checks import cluster_finding
 from hsmctl.integration.rules.libraries import NEEDS
+
+_REQUIREMENTS = {
+    "cluster": ("the cluster can be read", "cannot read the cluster"),
+    "client": ("the CloudHSM client is configured", "the CloudHSM client is not configured correctly"),
+    "access": ("the service's user can load the library", "the service's user cannot load the library"),
+    "workers": ("the cluster accepts a connection from every worker", "too many worker processes"),
+    "sessions": ("every thread can have a session", "too many threads"),
+    "Oracle": ("AWS supports this release of Oracle", "AWS does not support this release of Oracle"),
+    "library": ("Oracle finds only one library", "Oracle may load the wrong library"),
+    "wallet": ("the database has no other key store", "the database has another key store"),
+}
+"""The two texts of a precondition, by the name of its check: what must hold, and the problem if it does not."""
+
+
+def preconditions_of(findings: Iterable[Finding]) -> list[Precondition]:
+    """Turn each finding that is no warning into a precondition."""
+    return [
+        required(*_REQUIREMENTS[finding.what], [finding])
+        for finding in findings
+        if finding.level is not FindingLevel.WARN
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +65,11 @@ class EnvironmentChecks:
             yield unread("cluster", error)
         if self.integration.product is Product.ORACLE:
             yield from self._check_oracle()
+
+    def findings_with_access(self) -> list[Finding]:
+        """Return the result of every check, and whether the service's user can open the library's files."""
+        inaccessible = self.host.inaccessible_paths(self.integration.user, self.needed_files())
+        return [*self.findings(), access_finding(self.integration, inaccessible)]
 
     def needed_files(self) -> list[str]:
         """Return the files that every worker process of the server reads when it loads the library.

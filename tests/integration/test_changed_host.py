@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from hsmctl.integration.rules.host import HostFile
 
 APPLY = "integration apply web --server-name a.test --key tls --self-signed --product nginx"
@@ -11,9 +13,9 @@ PIN = "/etc/hsmctl/integrations/web/pin"
 SQLNET = "/u01/db/network/admin/sqlnet.ora"
 
 
-def interrupt(world, line: str) -> str:
-    """Lose the connection before any file is written, and return the command that resumes."""
-    world.host.connections = 2
+def interrupt(world, line: str, connections: int = 2) -> str:
+    """Lose the host before the writing (2) or the restart (4), and return the command that resumes."""
+    world.host.connections = connections
     world.do(line, 3)
     world.host.connections = 100
     return f"operation resume {world.do('operation list -o name').out}"
@@ -77,3 +79,88 @@ def test_a_removal_stops_the_server_that_the_integration_started(world) -> None:
     world.do(APPLY)
     world.do("integration remove web --confirm p1-web")
     assert world.host.ran[-1] == "systemctl stop nginx"
+
+
+@pytest.mark.parametrize("resumed", [False, True])
+@pytest.mark.parametrize(
+    ("site", "verb"),
+    [
+        ("server { listen 80; server_name shop.test; }", "restart"),
+        ("server {", "restart"),
+        ("server { listen 80; server_name _; }", "stop"),
+    ],
+)
+def test_a_removal_does_not_stop_a_server_that_has_gained_a_site(world, site, verb, resumed) -> None:
+    world.host.state = replace(world.host.state, processes=())
+    world.do(APPLY)
+    line = "integration remove web --confirm p1-web"
+    if resumed:
+        line = interrupt(world, line) + " --confirm p1-web"
+    world.host.files["/etc/nginx/conf.d/other.conf"] = HostFile(site)
+    ran = world.do(line)
+    assert world.host.ran[-1] == f"systemctl {verb} nginx"
+    assert resumed or f"{verb} nginx" in ran.err
+
+
+def test_a_removal_does_not_stop_a_proxy_with_another_frontend(world) -> None:
+    world.host.state = replace(world.host.state, processes=())
+    world.do(APPLY.replace("nginx", "haproxy"))
+    world.host.files["/etc/haproxy/conf.d/other.cfg"] = HostFile("frontend other\n  bind :80\n")
+    world.do("integration remove web --confirm p1-web")
+    assert world.host.ran[-1] == "systemctl restart haproxy"
+
+
+def test_a_planned_reload_becomes_a_restart_if_the_pin_has_changed(world) -> None:
+    world.do(APPLY)
+    resume = interrupt(world, "integration apply web --self-signed")
+    world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
+    world.do(resume)
+    assert world.host.ran[-1] == "systemctl restart nginx"
+
+
+def test_a_resume_does_not_restart_a_server_that_would_no_longer_start(world) -> None:
+    resume = interrupt(world, APPLY, connections=4)
+    world.host.refuses = "nginx -t"
+    world.do(resume, 5)
+    assert "systemctl restart nginx" not in world.host.ran
+    assert PIN not in world.host.files
+
+
+@pytest.mark.parametrize("connections", [2, 4])
+def test_a_resume_installs_no_expired_certificate(world, connections) -> None:
+    resume = interrupt(world, f"{APPLY} --days 1", connections)
+    world.clock.sleep(2 * 86_400)
+    assert "no valid certificate" in world.do(resume, 5).err
+    assert PIN not in world.host.files
+
+
+def test_a_resume_checks_the_client_again(world) -> None:
+    world.as_cloudhsm()
+    resume = interrupt(world, APPLY)
+    world.clients.hosts["app1"] = ("127.16.7.10",)
+    assert "client is not configured correctly" in world.do(resume, 5).err
+    assert PIN not in world.host.files
+
+
+@pytest.mark.parametrize(("name", "value"), [("refuses", "keytool -list"), ("closed", ("/lib/module.so",))])
+def test_a_failed_setup_puts_back_the_certificate_on_the_token(world, name, value) -> None:
+    def stored():
+        objects = world.real["alpha"].objects
+        return [objects.values(handle)["value"] for handle in objects.find({"class": 1, "label": b"tls"})]
+
+    options = "--product java --user build --key tls --self-signed"
+    world.do(f"integration apply first {options}")
+    certificates = stored()
+    resume = interrupt(world, f"integration apply second {options}")
+    setattr(world.host, name, value)
+    world.do(resume, 5)
+    assert stored() == certificates
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"),
+    [("--days 365", True), ("--subject CN=b", True), ("--days 365 --self-signed", False), ("", False)],
+)
+def test_options_for_a_new_certificate_are_not_ignored_silently(world, options, warns) -> None:
+    world.do(APPLY)
+    assert ("no certificate is issued" in world.do(f"integration plan web {options}").out) is warns

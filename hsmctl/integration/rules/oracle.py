@@ -25,7 +25,6 @@ FOLDERS = (LIBRARY_FOLDER, "/opt/oracle/extapi/64", "/opt/oracle/extapi", "/opt/
 MASTER_KEY = b"ORACLE.TDE.HSM.MK."
 """The prefix of a master key's label (UNCONFIRMED: AWS's guide does not name it)."""
 DATA_LOSS = "without its current and previous master keys, an Oracle database and its backups can never be decrypted"
-NO_OTHER_KEY_STORE = ("the database has no other key store", "the database has another key store")
 _HSM_WALLET = r"(?i:[ \t]*encryption_wallet_location *= *\( *source *= *\( *method *= *hsm *\) *\)[ \t\r]*$)"
 
 

@@ -126,6 +126,12 @@ class OtherSites:
             )
 
     @property
+    def are_in_use(self) -> bool:
+        """Whether the server has other listeners, apart from a site without a name such as packages install."""
+        others = (listener for listener in self.listeners if listener.file != site_path(self.one))
+        return any(not listener.site or set(listener.names) - set(_CATCH_ALL_NAMES) for listener in others)
+
+    @property
     def has_listen(self) -> bool:
         """Whether Apache already opens the site's address and port, so that hsmctl writes no `Listen` directive.
 

@@ -22,6 +22,7 @@ from hsmctl.integration.rules.integration import (
     OPENSSL_SERVERS,
     SERVERS,
     Integration,
+    ServiceKey,
     format_record,
     parse_record,
 )
@@ -78,6 +79,8 @@ class IntegrationChange:
     """Whether the service was running when the plan was made."""
     password_file: str = ""
     """The file with the password of a crypto user other than hsmctl's configured one; empty to prompt for it."""
+    replaced: tuple[ServiceKey, ...] = ()
+    """The keys whose certificate on the token an earlier step has replaced, each with the certificate that it had."""
 
     @classmethod
     def of(cls, step: Step, earlier_results: Mapping[str, str]) -> IntegrationChange:
@@ -93,6 +96,11 @@ class IntegrationChange:
             removes=bool(inputs.removes),
             running=bool(inputs.running),
             password_file=inputs.password_file,
+            replaced=tuple(
+                replace(key, certificate=pem)
+                for key in planned.keys
+                if (pem := earlier_results.get(f"replaced-{key.kind}.crt"))
+            ),
         )
 
     def attach_to_step(self, step: Step) -> Step:
@@ -127,7 +135,9 @@ class IntegrationChange:
         return list((tests_after_removal if self.removes else configuration_tests)(self.integration))
 
 
-def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceState) -> Iterator[Step]:
+def host_steps(
+    change: IntegrationChange, files: FileChanges, service: ServiceState, *, stops: bool = False
+) -> Iterator[Step]:
     """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
 
     A service of the lab also gets a copy of the keys in its `lab_folder`. The restart is left out if the host has no
@@ -156,7 +166,7 @@ def host_steps(change: IntegrationChange, files: FileChanges, service: ServiceSt
             action=IntegrationAction.TEST_SERVICE, says=f"test the configuration with {tests}", effect=Effect.WAIT
         )
     if service.known:
-        verb = _choose_service_verb(change, files, service)
+        verb = "stop" if stops else _choose_service_verb(change, files, service)
         says = f"{verb} {integration.unit}"
         if not change.running:
             says = f"leave {integration.unit} stopped" if change.removes else f"start {integration.unit}"
@@ -181,13 +191,9 @@ def _describe_writes(integration: Integration, files: FileChanges) -> str:
 
 
 def _choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
-    """Choose whether the service is reloaded, restarted or stopped.
+    """Choose whether the service is reloaded or restarted. A restart also starts a stopped service.
 
-    A removal stops a service that was not running, or that hsmctl started and is not enabled at boot. It restarts any
-    other.
-
-    Any other change reloads the service if that is enough, and else restarts it, which also starts a stopped one. A
-    reload keeps connections, but also the old environment, login and the library's list of keys. So all of this must
+    A reload keeps connections, but also the old environment, login and the library's list of keys. So all of this must
     hold:
 
     1. An existing integration of NGINX, Apache or HAProxy keeps its address, port (`listen`) and keys.
@@ -201,7 +207,7 @@ def _choose_service_verb(change: IntegrationChange, files: FileChanges, service:
     integration = change.integration
     before = change.before
     if change.removes:
-        return "restart" if change.running and (service.enabled or not integration.started) else "stop"
+        return "restart"
     reload_suffices = (
         integration.product in OPENSSL_SERVERS
         and before is not None
