@@ -18,7 +18,7 @@ from functools import partial
 
 from measuring import HSMCTL, SEED_KEYS_FOR_10_000, ScratchLab, run, scratch_lab
 
-from hsmctl.base.softhsm import module_path
+from hsmctl.lab.hsm.softhsm import module_path
 
 SEED_KEYS_FOR_20 = 14
 GOAL = 1.2
