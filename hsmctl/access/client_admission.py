@@ -157,7 +157,8 @@ class ClientAdmissions(Service):
         )
         warnings.append("to use it for another cluster: " + Command("client configure", host, cluster=Blank("CLUSTER")))
         title = f"remove client {host} from {cluster.cluster_id}"
-        return self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
+        plan = self.connection.plan("client", title, None, (step,), subject=f"client-{host}", warnings=tuple(warnings))
+        return replace(plan, checked_actions=(step.action,))
 
     def _check_removal_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         """Refuse if no rule can be taken back any more, unless an earlier attempt may have done that."""

@@ -467,6 +467,7 @@ class ClientSetups(Service):
             steps=(*steps, check),
             noun="client",
             warnings=tuple(warnings),
+            checked_actions=(AccessAction.CONFIGURE_CLIENT, AccessAction.EDIT_ADDRESSES),
         )
 
     def _owners_of_written_entries(self, cluster: Cluster, state: ClientState) -> set[str]:

@@ -251,7 +251,7 @@ class MutualTls(AdminPlans):
         host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=remaining), before)
         if not remaining:
             host_checks = tuple(map(_as_doubt, host_checks))
-        return replace(plan, preconditions=(*plan.preconditions, *host_checks))
+        return replace(plan, preconditions=(*plan.preconditions, *host_checks), checked_actions=(step.action,))
 
     def _check_last_anchor(self, cluster: Cluster) -> tuple[str, ...]:
         """Refuse to deregister the only trust anchor while mTLS is enforced; return the plan's warnings.
@@ -301,7 +301,8 @@ class MutualTls(AdminPlans):
         warnings = ("connections without a client certificate are dropped immediately",)
         plan = self._plan(cluster, access, "enforce mutual TLS", (step,), _EFFECTS, warnings)
         host_checks = self._check_nobody_cut_off(cluster, access.host)
-        return replace(plan, preconditions=(*plan.preconditions, *enforcement_checks, *host_checks))
+        preconditions = (*plan.preconditions, *enforcement_checks, *host_checks)
+        return replace(plan, preconditions=preconditions, checked_actions=(step.action,))
 
     def _enforcement_check(self, key: str, cluster: Cluster, access: AdminAccess) -> Precondition:
         inputs = InterlockInputs(cluster_id=cluster.cluster_id, host=access.host).stored()

@@ -97,7 +97,6 @@ class Quorums(AdminPlans):
                 uses=admin_uses,
                 secrets=self._registration_secrets,
                 impact=Impact.THROUGH_CLI,
-                to_finish=finish_by_repeating,
             ),
             AccessAction.SET_QUORUM: Runner(
                 self._set_value,
@@ -179,9 +178,8 @@ class Quorums(AdminPlans):
             AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
         )
         effects = ChangeEffects(service=QuorumTopic.QUORUM)
-        return self._plan(
-            cluster, access, title, (step,), effects, _single_admin_warnings(state.values, service, value)
-        )
+        warnings = _single_admin_warnings(state.values, service, value)
+        return replace(self._plan(cluster, access, title, (step,), effects, warnings), checked_actions=(step.action,))
 
     def plan_delete_tokens(self, cluster: Cluster, access: AdminAccess, *, everybody: bool) -> Plan:
         """Plan to delete the admin's open tokens, or those of all users."""

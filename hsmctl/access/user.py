@@ -246,9 +246,9 @@ class UserAccounts(AdminPlans):
         settings = self.use(UserSettings)
         warnings = (*plan.warnings, *settings.unused_settings_advice(cluster, user.name))
         plan = replace(plan, settings=settings.settings_after_deletion(cluster, user.name), warnings=warnings)
-        if not user.may_own_keys:
-            return plan
-        return add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
+        if user.may_own_keys:
+            plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
+        return replace(plan, checked_actions=(AccessAction.DELETE_USER,))
 
     def plan_password(self, cluster: Cluster, access: AdminAccess, name: str, sink: str = "") -> Plan:
         """Plan to set a user's password, which also unlocks the user.
@@ -371,7 +371,8 @@ class UserAccounts(AdminPlans):
         another cluster's. As a `repair`, the plan does not need a connection to DEGRADED HSMs.
         """
         plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
-        return self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
+        plan = self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
+        return replace(plan, checked_actions=(AccessAction.CHANGE_PASSWORD,))
 
     def _user_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects

@@ -7,7 +7,7 @@ it may set another admin's password: two admins who changed each other would bot
 from __future__ import annotations
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.user_inputs import DeletionInputs, RoleInputs
+from hsmctl.access.user_inputs import CoverageInputs, DeletionInputs, RoleInputs
 from hsmctl.base.command import Command
 from hsmctl.change.rules.impact import REPEAT, finish_by_sync_check, is_user_repair
 from hsmctl.change.rules.plan import Plan, Step
@@ -32,9 +32,13 @@ def finish_setting(step: Step, plan: Plan) -> str:
     if user.role is Role.ADMIN and AdminAccess.of(step.inputs).admin.lower() != ADMIN_NAME:
         return ""
     sync_check = finish_by_sync_check(step, plan)
-    if step.action in (AccessAction.CREATE_USER, AccessAction.ENROL_MFA):
+    if step.action == AccessAction.CREATE_USER:
         return sync_check
-    if is_user_repair(plan):
+    # A repair leaves a user with MFA exactly if it finds the key, whichever of the two the operator has asked for.
+    if step.action == AccessAction.ENROL_MFA:
+        return sync_check + f"; if the repair that it advises disables MFA, {REPEAT}"
+    ends_mfa = step.action == AccessAction.REMOVE_MFA and not CoverageInputs.of(plan.steps[-1].inputs).had_mfa
+    if is_user_repair(plan) and not ends_mfa:
         change = Command("user change-password", user.name, cluster=plan.cluster_id)
         return sync_check + "; if that passes although you have set a new password: " + change
     return f"{REPEAT}; until then, an HSM that returns refuses the new password and can lock {user.name}"

@@ -3,7 +3,7 @@
 There are three kinds. *Guards* follow from the `impact` of the steps, whoever planned them. They are made before every
 step that changes something, and so are the planner's preconditions that have a `key`. The planner's other checks are
 made again by the runner's `checks`, after each *pause*: a prompt, an approval, a wait or an interruption. If a step
-replaces something or removes access, they are made even without a pause, so that no planner can forget them.
+replaces something or removes access, they are made even without a pause, unless the plan's `checked_actions` name it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,13 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
 from hsmctl.change.rules.impact import AFFECTS_OTHERS, REPEAT, THROUGH_HOST, Impact, guards_of
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import (
+    AWAITS_COUNTS,
+    DISCONNECTED_WAIVER,
+    LAST_COPY_WAIVER,
+    UNCHECKED_WAIVER,
+    SafetyCheck,
+)
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_checks import SHOWS_LOSS
@@ -114,6 +120,7 @@ class OperationChecks:
         if not has_paused:
             steps = self._plan.steps
             self._checked_actions = {step.action for step in steps if not playbook.impact(step) & AFFECTS_OTHERS}
+            self._checked_actions.update(self._plan.checked_actions)
 
     def note_pause(self) -> None:
         """Take the results of the planner's checks as out of date."""
@@ -149,9 +156,14 @@ class OperationChecks:
         return [self._with_override(check) for check in runner.checks(steps, operation) if not check.key]
 
     def read_back(self, number: int, results: StepResults) -> None:
-        """After the last step through a host, find out whether the host has lost an HSM meanwhile."""
+        """After the last step through a host, find out whether the host has lost an HSM meanwhile.
+
+        The same follows a step whose own check of the connections was overridden.
+        """
+        step = self._plan.steps[number - 1]
+        was_overridden = self._playbook.runners[step.action].reasons.get(DISCONNECTED_WAIVER, "") in step.inputs
         for guard, last_step in self._guards:
-            if guard.key != SafetyCheck.CONNECTED or number != last_step:
+            if guard.key != SafetyCheck.CONNECTED or not (number == last_step or was_overridden):
                 continue
             try:
                 with self._playbook.open_readers() as readers:

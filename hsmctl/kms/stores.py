@@ -176,7 +176,8 @@ class KeyStores(Service):
         """Plan to disconnect a key store; raise Conflict if it is disconnected already."""
         has_state(store, CONNECTED, CONNECTING, FAILED, fix=Command("kms store list", cluster=None)).check()
         title = f"disconnect key store {store.name}"
-        return self._build_plan(title, store.cluster_id, disconnect_steps(store), (), self._outage_preconditions(store))
+        plan = self._build_plan(title, store.cluster_id, disconnect_steps(store), (), self._outage_preconditions(store))
+        return replace(plan, checked_actions=(KmsAction.DISCONNECT_STORE,))
 
     def repair(self, store: KeyStore, access: AdminAccess, password: KmsPassword | None, to: Cluster | None) -> Plan:
         """Plan to disconnect a key store, fix the cause of its failure or move it to a clone, and reconnect it.
@@ -218,7 +219,8 @@ class KeyStores(Service):
         plan = self._build_plan(
             f"repair key store {store.name}", cluster.cluster_id, steps, _make_waivable(required), safety_checks
         )
-        return replace(plan, warnings=(*warnings, *plan.warnings))
+        checked_actions = (KmsAction.DISCONNECT_STORE, KmsAction.MOVE_STORE, KmsAction.SET_KMS_USER)
+        return replace(plan, warnings=(*warnings, *plan.warnings), checked_actions=checked_actions)
 
     def delete(self, store: KeyStore) -> Plan:
         """Plan to delete a disconnected key store that has no keys. The cluster is kept."""

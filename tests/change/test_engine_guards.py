@@ -115,6 +115,19 @@ def test_who_else_is_affected_is_read_although_the_planner_forgot_and_nothing_pa
     assert engine.done == done
 
 
+@pytest.mark.parametrize(
+    ("checked", "unattended_since", "done"), [("change", NOW, ["change"]), ("change", None, []), ("other", NOW, [])]
+)
+def test_what_the_planner_has_read_is_read_again_only_after_a_pause(engine, checked, unattended_since, done):
+    in_use = Precondition(what="nobody else uses it", holds=False)
+    runner = replace(engine.playbook.runners["change"], impact=Impact.REPLACES, checks=lambda *_: [in_use])
+    plan = Plan(title="a change", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CHANGE,))
+    plan = replace(plan, checked_actions=(checked,))
+    with suppress(Conflict):
+        list(engine.operations.apply(plan, Playbook({"change": runner}), unattended_since=unattended_since))
+    assert engine.done == done
+
+
 def test_a_step_that_cannot_read_whom_it_affects_does_not_run(engine):
     engine.playbook = Playbook({"change": replace(engine.playbook.runners["change"], impact=Impact.REPLACES)})
     with pytest.raises(TypeError, match="whom it affects"):

@@ -28,6 +28,7 @@ NEED_NO_HOLD = {
 NEED_NO_CONNECTIONS = {r"^cluster (up|activate)": "the cluster has one HSM until its first users exist"}
 NEED_EVERY_HSM = {
     r"^user mfa enrol admin": "every repair needs an admin whose login is the same on all HSMs",
+    r"^quorum register": "a quorum could come to depend on an approver whom an HSM does not know",
     r"^kms store": "KMS logs in on every HSM, and replaces the password",
     r"^key rotate .*--disable-old": "an HSM that lacks the new key would be left with no usable one",
     r"^key generate .*--share-with": "it has no plan; key generate and then key share do the same",
@@ -95,6 +96,19 @@ def test_every_action_declares_its_impact(tmp_path):
         action: runner.impact for action, runner in runners if not runner.checks and not callable(runner.impact)
     }
     assert [action for action, impact in unchecked.items() if impact & AFFECTS_OTHERS] == []
+
+
+def test_a_script_that_deletes_a_user_lists_the_keys_no_more_often_than_its_dry_run(tmp_path):
+    def count_listings(world, line):
+        requests = Requests()
+        assert run(world, line, requests).code == ExitCode.OK
+        return sum(request.name.endswith(".keys") for request in requests.answered)
+
+    scene = next(scene for scene in SCENES if scene.line.startswith("user delete ann"))
+    with scene.set_up(tmp_path / "world") as world:
+        planned = count_listings(world, f"{scene.line} --dry-run")
+        assert planned
+        assert count_listings(world, scene.line) == planned
 
 
 @pytest.mark.parametrize("scene", [scene for scene in SCENES if not scene.refusal], ids=str)

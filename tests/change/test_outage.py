@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 from change.test_every_impact import lose_an_hsm
 from support.changes import scenes
-from support.changes.meanwhile import happen
+from support.changes.meanwhile import happen, interrupt
 from support.changes.scenes import END, Scene, run
+from support.key.clones import CLONE
 from support.world import CLUSTER, HSMS
 
 from hsmctl.base.errors import ExitCode
@@ -56,6 +57,38 @@ def test_a_check_finds_the_user_or_mfa_that_an_hsm_has_missed(tmp_path, line):
     with Scene(line, (OTHER_ADMIN,)).set_up(tmp_path / "world") as world:
         assert miss_an_hsm(world, f"{line} {END}").startswith("hsmctl sync check")
         assert "user repair b" in run(world, "sync check").out
+
+
+def test_an_enrolment_is_repeated_after_the_repair_that_disables_mfa(tmp_path):
+    line = f"user mfa enrol b --key rsa.pem {END}"
+    with Scene(line, (OTHER_ADMIN,)).set_up(tmp_path / "world") as world:
+        advice = miss_an_hsm(world, line)
+        happen(world, f"user repair b {END}")
+        assert not world.consoles.cluster.users[HSMS[0]]["b"].mfa
+        assert "run the same command again" in advice
+        happen(world, line)
+        assert world.consoles.cluster.users[HSMS[-1]]["b"].mfa
+
+
+def test_a_removal_of_mfa_is_repeated_because_a_repair_could_enable_it_again(world):
+    scenes._user("b", role="admin", mfa=True)(world)
+    assert miss_an_hsm(world, f"user mfa remove b {END}").startswith("run the same command again")
+    happen(world, f"user mfa remove b {END}")
+    assert_same_everywhere(world, "b")
+
+
+def test_an_unlock_that_removes_mfa_is_finished_by_the_check(world):
+    scenes._user("b", role="admin", mfa=True, failures=5)(world)
+    assert miss_an_hsm(world, f"user unlock b {END}").startswith("hsmctl sync check")
+
+
+@pytest.mark.parametrize(("is_outage", "code"), [(True, ExitCode.PARTIAL), (False, ExitCode.OK)])
+def test_a_replication_is_partial_if_its_resumed_comparison_misses_an_hsm(tmp_path, is_outage, code):
+    with Scene("", world=scenes.clones).set_up(tmp_path / "world") as world:
+        resume = interrupt(world, f"key copy data --replicate --from {CLUSTER} --to {CLONE}", number=3)
+        if is_outage:
+            lose_an_hsm(world)
+        assert run(world, f"{resume} {OVERRIDE}").code == code
 
 
 @pytest.mark.parametrize("option", ["--label new", "--rename-old old"])

@@ -151,14 +151,25 @@ def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     ],
 )
 def test_beside_a_key_store_a_failed_hsm_is_removed_only_if_the_counts_agree(owner, count, advice):
-    looks = (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
+    assert advice in due_for_failed_hsm(owner, count)
+
+
+def test_the_override_for_a_key_store_is_not_advised_if_it_could_lose_a_user():
+    user = SyncFinding(
+        EvidenceKind.USER, "bob", "its role differs", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause="role"
+    )
+    assert "sync evidence" in due_for_failed_hsm("kmsuser", 39, found(user))
+
+
+def due_for_failed_hsm(owner, count, *looks):
+    looks += (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
     totals = {GOOD.hsm_id: 40, NEW.hsm_id: 40, FAILED.hsm_id: count}
     minutes = [NOW - ago * MINUTE for ago in range(30, 0, -1)]
     counts = {hsm_id: [Sample(minute, total) for minute in minutes] for hsm_id, total in totals.items() if total}
     cluster = replace(three_hsms(), hsms=(GOOD, FAILED, NEW))
     situation = Situation(cluster=cluster, now=NOW, observations=looks, key_counts=counts)
     (step,) = (step for step in failed_hsm_steps(FAILED, situation) if step.due)
-    assert advice in step.command
+    return step.command
 
 
 def due_beside_key_store(extra_keys, purchase=BOUGHT):

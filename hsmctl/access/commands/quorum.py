@@ -118,7 +118,6 @@ def status(session: Session, cluster: str | None, client: str | None) -> int:
 @click.option("--key", metavar="KEY", required=True, help=KEY)
 @admin_options(approved=False, admin=False)
 @changes
-@completable
 @saves_settings
 def register(session: Session, name: str, key: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Register an admin or crypto user as an approver. The user logs in and signs with the new key.

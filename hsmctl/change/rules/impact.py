@@ -30,9 +30,9 @@ class Impact(Flag):
     DELETES = auto()
     """It deletes keys, HSMs or backups, or lets backups expire. A hold refuses it."""
     REPLACES = auto()
-    """It overwrites a file, a rule or a policy. The runner's `checks` read who else uses that, also without a pause."""
+    """It overwrites a file, a rule or a policy. The runner's `checks` read who else uses that, if no planner did."""
     REMOVES_ACCESS = auto()
-    """It takes trust or access away. The runner's `checks` read who depends on that, also without a pause."""
+    """It takes trust or access away. The runner's `checks` read who depends on that, if no planner did."""
 
 
 THROUGH_HOST = Impact.THROUGH_CLI | Impact.THROUGH_LIBRARY

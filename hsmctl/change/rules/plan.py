@@ -116,6 +116,8 @@ class Plan:
     """The change of hsmctl's configuration that should follow the plan; see `change/saving.py`."""
     is_redundant: bool = False
     """Whether everything that its steps set had the wanted value when it was made."""
+    checked_actions: tuple[str, ...] = ()
+    """The actions of which the planner has read whom they affect. The engine reads that for all others."""
 
     @property
     def target(self) -> str:

@@ -588,8 +588,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
             return _mark_due(
                 _support_step(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there.")
             )
-        remove = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
-        return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", remove))
+        command = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
+        return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", command))
     add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
     remaining_hsms = situation.remaining_hsms(leaving_ids)
     remaining_ids = {other.hsm_id for other in remaining_hsms}
