@@ -169,7 +169,7 @@ class EntryLog:
         with self._lock:
             for queue_id, body in self._copy.unsent(ENTRIES).items():
                 if entry := parse_entry(body):
-                    self.send(replace(entry, documents=merge_holds(entry.documents, self._chain.documents)))
+                    self.send(entry)
                 self._copy.mark_sent([queue_id])
 
     def send(self, entry: SharedEntry) -> None:
@@ -201,7 +201,7 @@ class EntryLog:
             entries = filter(None, map(parse_entry, bodies.values()))
             return verified, [record for entry in entries for record in records_with_machine(entry)]
 
-    def replace_copy(self) -> dict[str, str | None]:
+    def replace_copy(self) -> dict[str, str]:
         """Make the copy equal to the bucket, and return the lost documents that the old copy or the summary had.
 
         A hold is also lost if the bucket has only an earlier hold on its cluster.
@@ -214,12 +214,11 @@ class EntryLog:
             self._entries.replace(self._read_all())
             self._discard_summary()
             documents = self._chain.documents
-            lost_documents = {
+            return {
                 name: text
                 for name, text in old_documents
                 if name not in documents or (name.startswith(HOLDS) and text != documents[name])
             }
-            return merge_holds(lost_documents, documents)
 
     @property
     def _chain(self) -> Chain:
@@ -280,6 +279,7 @@ class EntryLog:
         the object exists.
         """
         key = entry_key(self._chain.last + 1)
+        entry = replace(entry, documents=merge_holds(entry.documents, self._chain.documents))
         # `previous` is the hash of this machine's last entry, and `after` that of the journal's last.
         body = replace(entry, previous=self._last_digest_of(entry.machine), after=self._chain.last_digest).encoded()
         version = self._bucket.put(key, body, None)

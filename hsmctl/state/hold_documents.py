@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import timedelta
 
 from hsmctl.change.storage import Hold
 from hsmctl.state.io.hold_files import hold_text, parse_hold
@@ -32,17 +33,20 @@ def release_name(hold: Hold) -> str:
 
 
 def merge_holds(changes: Mapping[str, str | None], documents: Mapping[str, str | None]) -> dict[str, str | None]:
-    """Return `changes`, which were made without knowing `documents`, so that they replace no hold that is in force.
+    """Return `changes`, which may be made without knowing `documents`, so that they replace no hold that is in force.
 
-    A second hold on a cluster only adds its reason to the first.
+    A second hold on a cluster adds its reason to the first. The result gets another time, so that no late release of
+    either hold ends it.
     """
     merged = dict(changes)
     for cluster_id in (name.removeprefix(HOLDS) for name in changes if name.startswith(HOLDS)):
         name = HOLDS + cluster_id
         late_hold = team_hold({**documents, **changes}, cluster_id)
-        hold = team_hold({**documents, **changes, name: documents.get(name)}, cluster_id)
-        if late_hold is None or (hold and late_hold.reason in hold.reason):
+        hold = team_hold({**changes, **documents, name: documents.get(name)}, cluster_id)
+        if late_hold is None:
             del merged[name]
         elif hold:
-            merged[name] = hold_text(replace(hold, reason=f"{hold.reason}; {late_hold.set_by}: {late_hold.reason}"))
+            if late_hold.reason not in hold.reason:
+                hold = replace(hold, reason=f"{hold.reason}; {late_hold.set_by}: {late_hold.reason}")
+            merged[name] = hold_text(replace(hold, set_at=hold.set_at + timedelta.resolution))
     return merged

@@ -62,7 +62,7 @@ class SharedHolds:
         return self._cached_hold(cluster_id)
 
     def put(self, hold: Hold) -> None:
-        """Set the hold; an earlier one is replaced."""
+        """Set the hold; it is merged with one that a colleague has set meanwhile."""
         # None removes the document that would release this hold, in case there is one.
         self.journal.store({HOLDS + hold.cluster_id: hold_text(hold), release_name(hold): None})
 

@@ -1,7 +1,6 @@
 """One writer for each cluster, and operations that another machine finishes."""
 
 from contextlib import ExitStack, suppress
-from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -174,8 +173,8 @@ def test_a_release_that_is_sent_late_leaves_a_newer_hold(team, machine, run):
     assert run("a", "sync", "hold", "release", CLUSTER, "--reason", "over").code == 0
     team.bucket.recover()
     team.clock.sleep(60)
-    holds = machine("b").holds
-    holds.put(replace(holds.of(CLUSTER), reason="second", set_at=team.clock.now()))
+    run("b", "sync", "hold", "release", CLUSTER, "--reason", "over")
+    run("b", "sync", "hold", "set", CLUSTER, "--reason", "second")
     run("a", "team", "online")
     assert machine("b").holds.of(CLUSTER).reason == "second"
 
