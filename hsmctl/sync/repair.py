@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
+from getpass import getuser
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
@@ -303,7 +304,7 @@ class KeyRepair(Service):
         if disagreements := [*key.differing, *users]:
             return {**results, _STILL_DIFFERENT: ", ".join(disagreements)}
         hold = self.connection.holds.of(inputs.cluster_id)
-        if hold and hold.reason == _HOLD_REASON:
+        if hold and (hold.reason == _HOLD_REASON or hold.set_by == getuser()):
             options = {"--reason": Blank("TEXT")}
             results["release"] = Command("sync hold release", cluster=inputs.cluster_id, options=options)
         return results

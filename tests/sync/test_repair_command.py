@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from getpass import getuser
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from support.command_run import Ran, hsmctl
 from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 
 REFERENCE = "0x00000000001a2b3c"
@@ -125,9 +127,27 @@ def test_a_colleagues_repair_is_not_reversed(options: str, shared, code: ExitCod
 
 def test_a_colleagues_hold_is_used_and_its_release_is_not_advised(tmp_path: Path) -> None:
     made = world(replace(KEY, shared={}))
-    ran = repair_after(lambda: run(made, f"sync hold set {CLUSTER} --reason audit"), made, tmp_path, "--set wrap=true")
+    hold = Hold(cluster_id=CLUSTER, reason="audit", set_at=made.clock.now(), set_by="a colleague")
+    ran = repair_after(lambda: made.hsmctl(folder=tmp_path).holds.put(hold), made, tmp_path, "--set wrap=true")
     assert ran.code == ExitCode.OK, ran.err
     assert "sync hold release" not in ran.out
+
+
+@pytest.mark.parametrize(("user", "reason"), [(getuser(), "kek differs"), ("a colleague", "HSMs disagree about a key")])
+def test_the_release_of_an_earlier_hold_of_the_operator_or_a_repair_is_advised(user, reason, tmp_path: Path) -> None:
+    made = world(replace(KEY, shared={}))
+    made.hsmctl(folder=tmp_path).holds.put(
+        Hold(cluster_id=CLUSTER, reason=reason, set_at=made.clock.now(), set_by=user)
+    )
+    assert "release" in repair(made, tmp_path, "kek", "--set", "wrap=true", "-o", "json").document["data"]["found"]
+
+
+@pytest.mark.parametrize(("label", "code"), [("Mine", ExitCode.OK), ("theirs", ExitCode.CONFLICT)])
+def test_a_label_that_a_colleague_has_settled_is_kept(label: str, code: ExitCode, tmp_path: Path) -> None:
+    made = world(replace(KEY, shared={}, differing=("label",)))
+    repaired = (replace(KEY, differing=(), shared={}, label=label),)
+    ran = repair_after(lambda: setattr(made.consoles.cluster, "keys", repaired), made, tmp_path, "--set label=Mine")
+    assert ran.code == code, ran.err
 
 
 def test_the_release_of_its_own_hold_is_advised(tmp_path: Path) -> None:
