@@ -296,7 +296,7 @@ class KeyCopy(Service):
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):
             with self._open_token(step, end) as (replica, token):
-                self._transport.delete_leftovers(replica, token)
+                self._transport.delete_leftovers(replica, token, is_resuming=True)
         with self._open_token(step, "to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None

@@ -29,6 +29,7 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
+_ENDS = ("on", "from", "to")
 _RESUME_HINT = "resume it with the context and configuration with which it was started, or abandon it"
 
 
@@ -37,11 +38,12 @@ def token_uses(step: Step, _: StepResults) -> Uses:
 
     The token's identity alone is not enough, because cloned clusters have the same serial number.
     """
-    return Uses(tokens=tuple(step.inputs.get(end, "") for end in ("on", "from", "to")), clients=(_named_host(step),))
+    tokens = tuple(step.inputs.get(end, "") for end in _ENDS)
+    return Uses(tokens=tokens, clients=tuple(_named_host(step, end) for end in _ENDS))
 
 
-def _named_host(step: Step) -> str:
-    return step.inputs.get("on_client", "")
+def _named_host(step: Step, end: str) -> str:
+    return step.inputs.get(f"{end}_client", "")
 
 
 class PlannedTokens(Service):
@@ -69,8 +71,10 @@ class PlannedTokens(Service):
     def use_planned_host(self, plan: Plan) -> None:
         """Send the work of this connection through the client host that was named when the plan was made."""
         for step in plan.steps:
-            if plan.cluster_id and (client := _named_host(step)):
-                self.connection.use_host(plan.cluster_id, client)
+            for end in _ENDS:
+                cluster_id = step.inputs.get(f"{end}_cluster", plan.cluster_id)
+                if cluster_id and (client := _named_host(step, end)):
+                    self.connection.use_host(cluster_id, client)
 
     def title(self, text: str, replica: Replica) -> str:
         """Return `text` as a plan's title, with "as USER" added if another than the configured user logs in."""

@@ -156,7 +156,7 @@ class KeyReplication(Service):
         preconditions = list(rules.check_clusters(source, clone))
         # A plan without steps gets no guard, but still says what the clone has.
         if not keys and (reached := rules.check_reached(clone)) not in preconditions:
-            preconditions.append(reached)
+            preconditions.append(replace(reached, waiver=DISCONNECTED_WAIVER))
         warnings = []
         if choose:
             preconditions += blocked.values()
@@ -170,6 +170,8 @@ class KeyReplication(Service):
                 preconditions.append(rules.check_admin(route.admin, content, has_key=has_key))
         if lacking:
             title = f"replicate {pluralize(len(keys), 'key')} to {route.clone}"
+        elif not rules.check_reached(clone).holds:
+            title = f"nothing to replicate to the connected HSMs of {route.clone}"
         else:
             title = (
                 f"nothing to replicate: {route.clone} already has {pluralize(len(selected), 'key')} of {route.source}"

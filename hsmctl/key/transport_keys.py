@@ -3,7 +3,7 @@
 All keys of one transfer share a `TransportName`, a random label and id. It is written to the journal before the keys
 exist, and keys are deleted only by such a name, so that no other key is ever deleted. A running command *claims* its
 name with a file lock. Unclaimed keys were left by a killed process, and are deleted at the start of the next copy or
-import on their token.
+import on their token. The lock of another machine cannot be seen, so its keys are deleted only when they are old.
 
 The functions at the end translate wrapping mechanisms to each token's names and file formats.
 """
@@ -13,14 +13,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from datetime import datetime, timedelta
 from pathlib import Path
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError
+from hsmctl.change.rules.summary import Record
 from hsmctl.connection import Service
 from hsmctl.key.io.claims import claim
 from hsmctl.key.new_keys import remove_excess_rights
 from hsmctl.key.rules.wrap_options import PKCS5_WRAP
+from hsmctl.state.local_state import LocalState
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.algorithms import GCM_IV_BYTES
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
@@ -31,6 +34,7 @@ from hsmctl.token.rules.transport_name import TransportName
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
 _RSA_BITS = "3072"
+_LONGEST_USE = timedelta(minutes=15)
 _INVALID_HANDLE_ERRORS = frozenset(
     f"CKR_{kind}_HANDLE_INVALID" for kind in ("OBJECT", "KEY", "WRAPPING_KEY", "UNWRAPPING_KEY")
 )
@@ -44,10 +48,17 @@ class TransportKeys(Service):
     `remove_excess_rights`, which enforces the given attributes, or else deletes the key and raises Conflict.
     """
 
-    def delete_leftovers(self, replica: Replica, token: Token) -> int:
-        """Delete the transport keys that dead processes left on this token; return the number of objects."""
+    def delete_leftovers(self, replica: Replica, token: Token, *, is_resuming: bool = False) -> int:
+        """Delete the transport keys that dead processes left on this token; return the number of objects.
+
+        Args:
+            is_resuming: Also delete the new keys of other machines, where the operation may have been interrupted.
+        """
         deleted = 0
-        for name in self._leftovers(replica, token):
+        for record in self._leftovers(replica, token):
+            if not is_resuming and self._may_be_used_elsewhere(record):
+                continue
+            name = TransportName.from_id(bytes.fromhex(str(record["id"])))
             # `claim` yields True if it got the lock, which means that no running command uses these keys.
             with claim(self._lock_folder, name.key_id) as abandoned:
                 if not abandoned:
@@ -146,25 +157,31 @@ class TransportKeys(Service):
     def _lock_folder(self) -> Path:
         return self.connection.settings.state_folder / "locks"
 
-    def _leftovers(self, replica: Replica, token: Token) -> list[TransportName]:
-        """Return the names of this token's and user's transport keys whose deletion is not in the journal.
+    def _may_be_used_elsewhere(self, record: Record) -> bool:
+        state = self.connection.state
+        if isinstance(state, LocalState) or record.get("machine") == state.machine:
+            return False
+        return self.clock.now() - datetime.fromisoformat(str(record["at"])) < _LONGEST_USE
+
+    def _leftovers(self, replica: Replica, token: Token) -> list[Record]:
+        """Return the records of this token's and user's transport keys whose deletion is not in the journal.
 
         `begin` writes the record `transport-made`, and `end` writes `transport-gone` with the same `id`. In the former,
         `place` identifies the token, and `user` is the crypto user, which only the records of a cluster have.
         """
         # Older records have the token's permanent identity, the oldest its name in the context.
         identities = {replica.name, permanent_identity(replica, token), exact_identity(replica, token)}
-        names: dict[str, TransportName] = {}
+        records: dict[str, Record] = {}
         for record in self.journal.summary().records_of("transport-made", "transport-gone"):
             if record.get("kind") == "transport-made":
                 if record["place"] in identities and record.get("user") in (
                     None,
                     self.connection.logins.get(replica).user,
                 ):
-                    names[str(record["id"])] = TransportName.from_id(bytes.fromhex(str(record["id"])))
+                    records[str(record["id"])] = record
             elif record.get("kind") == "transport-gone":
-                names.pop(str(record["id"]), None)
-        return list(names.values())
+                records.pop(str(record["id"]), None)
+        return list(records.values())
 
     def _record(self, kind: str, replica: Replica, name: TransportName, **fields: str) -> None:
         self.journal.append(kind, {"on": replica.name, "id": name.key_id.hex(), **fields})

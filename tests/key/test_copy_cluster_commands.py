@@ -8,14 +8,20 @@ from pathlib import Path
 import pytest
 from support.key.key_token import TokenWorld
 from support.key.missing_keys import missing, report
-from support.world import three_hsms
+from support.state.team_world import SHARED, MemoryBucket
+from support.world import World, three_hsms
 
 from hsmctl.base.errors import Conflict, DeviceError, ExitCode
 from hsmctl.base.settings import Context
+from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.connection import Connection
 from hsmctl.key.copy import KeyCopy
+from hsmctl.key.planned_tokens import PlannedTokens
+from hsmctl.key.rules.change_steps import TokenInputs
+from hsmctl.key.transport_keys import TransportKeys
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.token.rules.transport_name import TransportName
 
 CLUSTER = three_hsms().cluster_id
 COPY = ("key", "copy", "data", "--from", "alpha", "--to", "beta", "--confirm", CLUSTER[-6:])
@@ -34,6 +40,22 @@ class ClusterWorld(TokenWorld):
         connection = super().hsmctl(context, folder=self.folder)
         connection.aws, connection.clock = self.aws, self.clock
         connection.outside |= {AwsCloudTrail: self.trail, AwsAuditLog: self.audit}
+        return connection
+
+
+class TeamClusterWorld(ClusterWorld):
+    """The same for a team, whose commands run on `machine`."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.context = replace(self.context, state=SHARED.state)
+        self.bucket = MemoryBucket(self.clock)
+        self.machine = "a"
+
+    def hsmctl(self, context: Context | None = None, **typed: object) -> Connection:
+        connection = super().hsmctl(context)
+        connection.settings = replace(connection.settings, state_folder=self.folder / self.machine)
+        connection.bucket = self.bucket
         return connection
 
 
@@ -125,3 +147,47 @@ def test_a_failure_after_the_unwrap_leaves_a_copy_that_resuming_proves(world: Cl
     assert f"operation resume {operation}" in ran.err
     assert "the same answer" in world.run("operation", "resume", operation, *COPY[-2:]).out
     assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]
+
+
+@pytest.mark.parametrize(("machine", "seconds", "is_kept"), [("b", 60, True), ("b", 3600, False), ("a", 60, False)])
+def test_a_copy_leaves_the_transport_keys_that_a_colleague_may_be_using(tmp_path, machine, seconds, is_kept) -> None:
+    world = TeamClusterWorld(tmp_path)
+    world.real.mirror("gamma", "beta")
+    world.ok("key", "generate", "aes", "--label", "data", "--extractable")
+    connection = world.hsmctl()
+    name = TransportName.fresh()
+    connection.use(TransportKeys).begin(connection.replicas.planned("alpha", None, ""), world.real["alpha"], name)
+    connection.use(TransportKeys).create_aes_key(world.real["alpha"], name)
+    world.clock.sleep(seconds)
+    world.machine = machine
+    world.ok(*COPY)
+    assert bool(world.real["alpha"].objects.find({"label": name.label})) is is_kept
+
+
+def test_a_colleague_who_resumes_a_copy_deletes_its_transport_keys(tmp_path: Path) -> None:
+    world = TeamClusterWorld(tmp_path)
+    world.real.mirror("gamma", "beta")
+    world.ok("key", "generate", "aes", "--label", "data", "--extractable")
+    objects = world.real["beta"].objects
+    destroy = objects.destroy
+
+    def fail_once(_):
+        objects.destroy = destroy
+        raise DeviceError("the token refused", ckr="CKR_FUNCTION_FAILED")
+
+    objects.destroy = fail_once
+    world.run(*COPY)
+    world.machine = "b"
+    connection = world.hsmctl()
+    step = connection.operations.all()[-1].plan.steps[0]
+    connection.use(KeyCopy).runners[step.action].look(step, {})
+    assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]
+
+
+@pytest.mark.parametrize("end", ["from", "to"])
+def test_a_resumed_copy_keeps_to_the_named_host(end: str) -> None:
+    connection = World().hsmctl()
+    inputs = TokenInputs(name=CLUSTER, cluster=CLUSTER, client="app2").stored_as(end)
+    step = Step(action="copy-key", says="copy", effect=Effect.CHANGE, inputs=inputs)
+    connection.use(PlannedTokens).use_planned_host(connection.plan("key", "copy", None, (step,)))
+    assert connection.named_hosts == {CLUSTER: "app2"}

@@ -178,3 +178,18 @@ def test_a_copy_that_is_shared_on_some_hsms_is_not_called_replicated(clones: Clo
     ran = clones.copy()
     assert ran.code == ExitCode.PARTIAL
     assert f"differs between the HSMs of {CLONE}" in ran.err
+
+
+def test_an_unread_hsm_of_a_complete_clone_can_be_allowed(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    clones.clone.keys = clones.cluster.keys
+    clones.clone.connected.remove(HSMS[0])
+    ran = clones.copy("--allow-disconnected", "outage")
+    assert ran.code == ExitCode.OK, ran.err
+    assert "nothing to replicate to the connected HSMs" in ran.out
+
+
+def test_a_copy_whose_attributes_differ_between_hsms_is_not_called_replicated(clones: Clones) -> None:
+    clones.cluster.keys = (key(1, "a"),)
+    clones.clone.keys = (replace(key(1, "a"), differing=("wrap",)),)
+    assert f"differs between the HSMs of {CLONE}" in clones.copy().err
