@@ -157,17 +157,19 @@ class Operations:
             checks = OperationChecks(operation, playbook, has_paused=True, reasons=reasons or {})
             yield from self._new_run(operation, playbook, checks).events()
 
-    def abandon(self, operation_id: str, reason: str) -> Operation:
+    def abandon(self, operation_id: str, reason: str, *, seen: Operation | None = None) -> Operation:
         """Close an open operation without undoing anything.
 
         Raises:
-            Conflict: it is not open, or a process is running it.
+            Conflict: it is not open, a process is running it, or it has gone on since it was `seen`.
             Denied: the context refuses changes.
         """
         self.guard()
         plan = self.find(operation_id).plan
         with self.locks.hold(plan.target, lock_account(plan)):
             operation = self.find_open(operation_id)
+            if seen and operation != seen:
+                raise Conflict(f"operation {operation_id}", "it was resumed meanwhile", "run the command again")
             self._record(operation, "operation-abandoned", reason=reason)
         return self.find(operation_id)
 
@@ -240,14 +242,18 @@ class Operations:
             and (operation.target, operation.plan.account) == (plan.target, plan.account)
         )
 
-    def with_preconditions(self, plan: Plan, playbook: Playbook) -> Plan:
+    def with_preconditions(self, plan: Plan, playbook: Playbook, replaces: Operation | None = None) -> Plan:
         """Return the plan with the guards of its steps, and a failed check for each open operation on its target.
 
         If the journal is damaged, a warning is added, because such an operation may be missing. `without_unsafe_advice`
         withholds any advice to make the change by hand while another check refuses the change.
+
+        Args:
+            replaces: An open operation that the caller abandons before it applies the plan.
         """
         plan = guarded_plan(plan, playbook)
-        preconditions = (*map(self._blocking_precondition, self.open_on(plan)), *plan.preconditions)
+        blocking = (operation for operation in self.open_on(plan) if operation != replaces)
+        preconditions = (*map(self._blocking_precondition, blocking), *plan.preconditions)
         warnings = (*plan.warnings, *self.damage_warnings())
         return replace(plan, preconditions=preconditions, warnings=warnings).without_unsafe_advice()
 

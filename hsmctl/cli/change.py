@@ -28,7 +28,7 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
-from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
@@ -152,6 +152,7 @@ def run_change(
     finish: Callable[[Plan, Iterator[Event]], int] | None = None,
     *,
     reads_ahead: bool = False,
+    replaces: Operation | None = None,
 ) -> int:
     """Make a plan, show it, ask for confirmation if needed, run it, and show the result.
 
@@ -172,6 +173,7 @@ def run_change(
         finish: Runs the operation and shows its result, for a command with its own kind of answer.
         reads_ahead: Whether to start at once the reads that the plan's warnings and safety checks need. Use it only if
             the plan is certain to concern a cluster.
+        replaces: An open operation that `finish` abandons, and that therefore does not block the plan.
     """
     begin_change(session, options, reads_ahead=reads_ahead)
     connection = session.connection
@@ -187,7 +189,7 @@ def run_change(
     if options.clients is not None:
         plan = session.with_clients(connection, plan, options.clients)
     playbook = session.playbook(connection, plan.noun)
-    plan = connection.operations.with_preconditions(plan, playbook)
+    plan = connection.operations.with_preconditions(plan, playbook, replaces)
     plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected})
     plan = _add_settings_step_or_advice(session, options, plan)
     if options.dry_run:

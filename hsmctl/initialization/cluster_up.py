@@ -354,11 +354,16 @@ class ClusterUp(Service):
         return later
 
     def _mtls_proofs(self, cluster: Cluster, hosts: ChosenHosts, backup_id: str) -> Proofs:
-        """Check before a restore that the backup's mutual TLS accepts the hosts."""
-        if cluster.cluster_id or not backup_id:
-            return Proofs()
-        states = [host.state for host in (hosts.main, *hosts.others)]
-        checks = self.use(MtlsGuard).check_restore(self.use(Clusters).backup(backup_id), states)
+        """Check that mutual TLS accepts the hosts of a restore, and those that serve another cluster."""
+        guard = self.use(MtlsGuard)
+        all_hosts = (hosts.main, *hosts.others)
+        checks: list[Precondition] = []
+        if cluster.cluster_id:
+            for host in all_hosts:
+                if host.use:
+                    checks += guard.check_host(cluster, host.state)
+        elif backup_id:
+            checks += guard.check_restore(self.use(Clusters).backup(backup_id), [host.state for host in all_hosts])
         return Proofs(tuple(map(allow_unreachable_waiver, checks)))
 
     def _host_proofs(

@@ -221,13 +221,16 @@ class UpHosts(Service):
     def outdated_ca_files(self, state: ClientState, cluster: Cluster, anchor: str | None) -> list[str]:
         """Return the host's CA files that `anchor` must be written to; None is a CA that is yet to be created.
 
-        A file that has the cluster's CA and lasts as long is kept, because it may be renewed or hold further CAs.
+        A file that has the cluster's CA and lasts as long is kept, because it may be renewed or hold further CAs. An
+        older one is kept too if the host serves this cluster and another.
         """
         expires_at = self.use(CustomerCas).expires_at
+        serves_others = other_use(state, cluster) or foreign_side_entries(state, cluster)
+        is_shared = serves_others and has_addresses(state, cluster)
         paths = []
         for path, pem in state.ca_files.items():
             if anchor and cluster.certificates.cluster and self.is_cluster_ca(pem, cluster):
-                if expires_at(pem, cluster) < expires_at(anchor, cluster):
+                if not is_shared and expires_at(pem, cluster) < expires_at(anchor, cluster):
                     paths.append(path)
             elif pem.split() != (anchor or "").split():
                 paths.append(path)

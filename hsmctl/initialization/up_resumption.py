@@ -3,7 +3,7 @@
 With an offline CA, the plan of `cluster up` ends with the export of the CSR.
 
 When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
-it is resumed if it `has_same_options`, and else abandoned if `may_replace` allows that.
+it is resumed if it `has_same_options`, and else replaced by the new plan if `may_replace` allows that.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class UpResumption(Service):
         Such a plan has the cluster's name, as it was typed, in `confirmed_by`.
         """
         wanted = (NOUN, name, self.account.region, self.account.caller().account)
-        for operation in self.connection.operations.all():
+        for operation in self.connection.operations.current():
             plan = operation.plan
             is_same_cluster = (plan.noun, plan.confirmed_by, plan.region, plan.account) == wanted
             if is_same_cluster and operation.state is OperationState.OPEN:

@@ -342,3 +342,13 @@ def test_the_journal_tells_no_policy_without_a_trust_anchor_of_this_cluster(worl
     started["plan"] = change_plan(started["plan"])
     del world.plane.held[CLUSTER]
     assert world.service(MtlsPolicies).policy_of_backup(backup_taken(1)) is None
+
+
+def test_cluster_up_takes_no_host_from_another_cluster_that_this_one_would_reject(world):
+    world.clients.hosts["app1"] = ("10.9.9.9",)
+    del world.clients.shown["app1"]
+    up = ("cluster", "up", CLUSTER, "--hsms", "3", "--switch-client", "it moves", "--dry-run")
+    ran = world.run(*up)
+    assert "app1 could not connect afterwards" in ran.out, ran.err
+    assert ran.code == ExitCode.CONFLICT
+    assert world.run(*up, "--allow-unreachable", "a certificate follows").code == ExitCode.OK

@@ -3,13 +3,16 @@
 from dataclasses import replace
 
 import pytest
+from support.changes.meanwhile import Pause
+from support.changes.scenes import run
 from support.initialization import certificates
-from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
+from support.initialization.empty_region import CONTEXT, UP, EmptyRegion, Killed
 from support.world import NOW
 
 from hsmctl.aws.cluster import Certificates
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.host.rules.client_check import ClientConfiguration, Component, ConfiguredCluster
+from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.state.rules.initialization import ANCHOR
 
 FIRST_CA = certificates.root("ca", NOW, days=(-1, 30))
@@ -92,3 +95,55 @@ def test_options_that_an_existing_cluster_does_not_get_are_named(region):
     ran = region.run(*UP, *options.split())
     assert ran.code == 0
     assert "not applied: --subnet, --type, --network-type, --retention, --tag" in ran.err
+
+
+@pytest.mark.parametrize("own_tool", [False, True])
+def test_a_ca_file_that_serves_a_second_cluster_too_is_not_renewed(region, own_tool):
+    bundle = FIRST_CA.pem + certificates.root("other", NOW).pem
+    region.clients.ca = bundle
+    state = region.clients.inspect("app1")
+    (cluster,) = region.plane.held.values()
+    own_entry = replace(state.components[0].configuration.clusters[0], cluster_id=cluster.cluster_id)
+    entries = (own_entry, ConfiguredCluster(cluster_id="cluster-other", ca_file="/ca"))
+    second = replace(state.components[1], configuration=ClientConfiguration(clusters=entries), own_tool=own_tool)
+    state = replace(state, components=(state.components[0], second))
+    hosts = region.hsmctl().use(UpHosts)
+    assert hosts.outdated_ca_files(state, cluster, RENEWED_CA.pem) == []
+    assert hosts.outdated_ca_files(state, replace(cluster, hsms=()), RENEWED_CA.pem) == ["/ca"]
+
+
+def test_a_renewed_ca_that_only_a_host_has_is_not_written_to_the_context(region):
+    region.clients.ca = RENEWED_CA.pem
+    path = region.folder / "ca.pem"
+    assert region.run(*UP, context=replace(CONTEXT, customer_ca=path)).code == 0
+    assert path.read_text() == FIRST_CA.pem
+
+
+def test_another_ca_in_the_context_is_no_renewal(region):
+    path = region.folder / "other.pem"
+    path.write_text(certificates.root("ca", NOW).pem)
+    assert "is a different CA" in region.run(*GROW, context=replace(CONTEXT, customer_ca=path)).err
+
+
+def test_an_operation_stays_open_until_a_plan_with_other_options_is_confirmed(region):
+    region.journal.left = 8
+    with pytest.raises(Killed):
+        region.run(*GROW)
+    open_operations = region.run("operation", "list", "-o", "name").out
+    assert region.run("cluster", "up", "orders", "--hsms", "5").code == 2
+    assert region.run(*GROW, "--mode", "non_fips").code == 5
+    assert region.run("operation", "list", "-o", "name").out == open_operations
+    assert region.run(*UP, "--hsms", "5").code == 0
+    assert region.run("operation", "list", "-o", "name").out == ""
+
+
+def test_an_operation_that_goes_on_during_the_prompt_is_not_replaced(region):
+    def grow_until(records):
+        region.journal.left = records
+        with pytest.raises(Killed):
+            region.run(*GROW)
+
+    grow_until(8)
+    region.context = CONTEXT
+    ran = run(region, "cluster up orders --hsms 5 --confirm orders", Pause(lambda: grow_until(4)))
+    assert "was resumed meanwhile" in ran.err

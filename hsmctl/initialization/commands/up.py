@@ -183,7 +183,8 @@ def up(
     # An initialized cluster can be taken over until it is activated. The result or error then begins with that.
     if existing := service.find_any(name):
         session.out.risk = takeover_warning(existing)
-    if runs_here and (earlier := _resume_or_abandon(connection, request)):
+    earlier = _find_earlier(connection, request) if runs_here else None
+    if earlier and has_same_options(earlier, request):
         session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
@@ -191,23 +192,27 @@ def up(
     plan = service.plan(request)
     # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
-        check_preconditions(operations.with_preconditions(plan, session.playbook(connection, NOUN)))
+        check_preconditions(operations.with_preconditions(plan, session.playbook(connection, NOUN), earlier))
+        _abandon_replaced(connection, earlier)
         warnings = (*plan.warnings, *settle_settings(session, plan, save=options.save))
         return _show_result(session, name, plan.target, None, {}, warnings)
     # The plan has listed the steps, so the progress names only their stages.
     headings = {numbers[0]: stage for stage, numbers in group_steps_by_stage(plan.steps).items()}
-    return run_change(session, options, lambda: plan, partial(_finish, session, headings=headings, save=options.save))
+
+    def finish(confirmed_plan: Plan, events: Iterator[Event]) -> int:
+        _abandon_replaced(connection, earlier)
+        return _finish(session, confirmed_plan, events, headings, save=options.save)
+
+    return run_change(session, options, lambda: plan, finish, replaces=earlier)
 
 
 verbs = (up,)
 
 
-def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation | None:
-    """Return the interrupted operation to resume, if there is one with the same options.
+def _find_earlier(connection: Connection, request: UpRequest) -> Operation | None:
+    """Return the interrupted operation that this command resumes or, with other options, replaces.
 
-    An interrupted operation is abandoned if the cluster has changed since (`is_overtaken`), or if the options differ
-    and a new plan can take over without buying anything twice (`may_replace`). Otherwise it stays open, and blocks the
-    new plan.
+    One whose cluster has changed since is abandoned. One that cannot be replaced safely blocks the plan.
     """
     resumption = connection.use(UpResumption)
     earlier = resumption.find_interrupted(request.name)
@@ -215,11 +220,14 @@ def _resume_or_abandon(connection: Connection, request: UpRequest) -> Operation 
         return None
     if resumption.is_overtaken(earlier):
         connection.operations.abandon(earlier.operation_id, "the cluster has changed since; cluster up plans again")
-    elif has_same_options(earlier, request):
+    elif has_same_options(earlier, request) or resumption.may_replace(earlier):
         return earlier
-    elif resumption.may_replace(earlier):
-        connection.operations.abandon(earlier.operation_id, "cluster up continues with other options")
     return None
+
+
+def _abandon_replaced(connection: Connection, earlier: Operation | None) -> None:
+    if earlier:
+        connection.operations.abandon(earlier.operation_id, "cluster up continues with other options", seen=earlier)
 
 
 def _finish(
