@@ -36,7 +36,7 @@ from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.cluster_attributes import ClusterAttributes
-from hsmctl.key.cluster_keys import ClusterKeys
+from hsmctl.key.cluster_keys import ClusterKeys, is_same_key, report_by_reference
 from hsmctl.key.key_pairs import with_pair_hint
 from hsmctl.key.labels import LabelChecks
 from hsmctl.key.linter import KeyLinter
@@ -65,7 +65,7 @@ from hsmctl.key.rules.change_steps import (
     with_label_checks,
 )
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, check_no_backing_key, import_warnings
-from hsmctl.key.rules.labels import ANOTHER_LABEL
+from hsmctl.key.rules.labels import ANOTHER_LABEL, label_conflicts
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.key.rules.restorable import backup_warnings
@@ -500,7 +500,24 @@ class KeyChange(Service):
         replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
         bundle = ChangeInputs.of(cli_steps[0].inputs).bundle or ""
         _steps, checks = self.use(ClusterAttributes).add_references(replica, cli_steps, bundle)
+        if not replica.is_cli_only:
+            checks += tuple(self._certificate_conflicts(cli_steps, operation.found))
         return checks
+
+    def _certificate_conflicts(self, steps: Sequence[Step], results: StepResults) -> Iterator[Precondition]:
+        """Refuse a new label that an unrelated certificate has, which the step cannot see through cloudhsm-cli."""
+        for step in steps:
+            wanted = attributes_of_inputs(step.inputs)
+            if "label" not in wanted or allows_duplicate(step):
+                continue
+            key = key_of_inputs(step.inputs)
+            identity = identity_after(key.identity, wanted)
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                holders = KeySearch.for_token(token).find_labels([identity.label])
+                certificates = [with_pair_hint(token, holder) for holder in holders if _is_certificate(holder)]
+                if certificates and (present := _find_same_object(token, key)):
+                    renamed = replace(with_pair_hint(token, present), identity=identity)
+                    yield from label_conflicts([renamed], certificates, replica.name)
 
     def _check_no_new_uses(self, steps: Sequence[Step], results: StepResults) -> None:
         """Refuse to disable a key that has gained a use, which the step would neither remove nor record."""
@@ -721,6 +738,9 @@ class KeyChange(Service):
         if _BY_REFERENCE in step.inputs:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+                if not is_same_key(report_by_reference(session, key.reference), key):
+                    why = f"since the plan was made, {key.reference} has been renamed or replaced"
+                    raise Conflict(f"cannot delete {key.title}", why, PLAN_AGAIN)
                 session.delete_key(key.reference)
                 with after_change(accepted):
                     remains = bool(session.keys({"key-reference": key.reference})[0])

@@ -198,6 +198,19 @@ def is_alike(report: ReportedKey, key: Key) -> bool:
     return reported.algorithm == key.algorithm and reported.attributes & flags == key.attributes & flags
 
 
+def is_label_unknown(report: ReportedKey) -> bool:
+    """Return whether the HSMs disagree about the label, or cloudhsm-cli may have replaced bytes that are no UTF-8."""
+    return "label" in report.differing or "\\x" in report.label or "\N{REPLACEMENT CHARACTER}" in report.label
+
+
+def is_same_key(report: ReportedKey, key: Key) -> bool:
+    """Return whether a report has the key's class, id, fingerprint and, as far as it shows one, label."""
+    identity = as_key(report).identity
+    if is_label_unknown(report):
+        identity = identity._replace(label=key.identity.label)
+    return identity == key.identity and has_fingerprint(report, key.material)
+
+
 def only_match(key: Key, reports: Reports) -> ReportedKey | None:
     """Return the report about a key; None if there is none, or several."""
     candidates = matching_reports(key, reports)

@@ -25,7 +25,7 @@ from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creation import track_creation_request
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_pairs import has_public_key, shown_public_key
+from hsmctl.key.key_pairs import has_public_key, shown_public_key, token_fingerprint, with_pair_hint
 from hsmctl.key.new_key_access import NewKeyAccess
 from hsmctl.key.new_keys import check_name_is_free, remove_excess_rights
 from hsmctl.key.refusals import explain_certificate_storage, explain_unsupported_type
@@ -39,10 +39,12 @@ from hsmctl.key.rules.import_templates import (
     public_template,
 )
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
+from hsmctl.key.rules.labels import label_conflicts, unrelated_holders
 from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
@@ -112,6 +114,7 @@ class KeyImportExport(Service):
             _check_same_pair(replica, token, imported, wanted)
             is_related = partial(_belongs_to_file, token, imported, wanted)
             check_name_is_free(self.connection, token, replica, wanted, imported.object_class, is_related)
+            _check_label_of_own_pair(replica, token, imported, wanted)
             self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
@@ -161,6 +164,7 @@ class KeyImportExport(Service):
             if _find_stored_certificate(token, import_template(imported, wanted)) is None:
                 check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
                 _check_same_pair(replica, token, imported, wanted)
+                _check_label_of_own_pair(replica, token, imported, wanted)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
             details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
             self.journal.append("key-import", {**fields, **details})
@@ -359,6 +363,18 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
                 f"{why}, and the file belongs to another private key",
                 "choose another --id",
             )
+
+
+def _check_label_of_own_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
+    """Refuse a certificate a label that only other pairs have. Beside its own, there may be those of other users."""
+    if imported.object_class is not ObjectClass.CERTIFICATE or not imported.public_key or wanted.allow_duplicate:
+        return
+    identity = Identity(imported.object_class, wanted.key_id, wanted.label)
+    certificate = Key(identity=identity, key_type="", pair_hint=token_fingerprint(imported.public_key))
+    holders = [with_pair_hint(token, key) for key in KeySearch.for_token(token).find_labels([wanted.label])]
+    if unrelated_holders([certificate], holders) == holders:
+        for conflict in label_conflicts([certificate], holders, replica.name):
+            conflict.check()
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:

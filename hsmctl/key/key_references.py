@@ -17,7 +17,14 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
-from hsmctl.key.cluster_keys import ClusterKeys, has_fingerprint, is_alike, reports_for, with_references
+from hsmctl.key.cluster_keys import (
+    ClusterKeys,
+    has_fingerprint,
+    is_alike,
+    is_label_unknown,
+    reports_for,
+    with_references,
+)
 from hsmctl.key.keys import Keys
 from hsmctl.key.rules.sharing import reported_identity
 from hsmctl.sync.key_coverage import reported_keys
@@ -83,7 +90,7 @@ class KeyReferences(Service):
             hint = Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"})
             raise NoSuchKey(f"no key {name.text}", why, hint, name=name)
         report = reported[0]
-        has_label = bool(identity.label) and not _is_label_unknown(report)
+        has_label = bool(identity.label) and not is_label_unknown(report)
         namesakes = search.find_identities([identity]) if has_label else _find_without_label(search, report)
         is_certain = has_label and len(namesakes) == 1 and report.coverage != INCONSISTENT
         matches = [key for key in namesakes if is_certain or _may_be(report, key)]
@@ -115,14 +122,9 @@ def _has_twin(session: CliSession, report: ReportedKey) -> bool:
     return any(other.reference != key.reference and other.material == key.material for other in namesakes)
 
 
-def _is_label_unknown(report: ReportedKey) -> bool:
-    """Return whether the HSMs disagree about the label, or cloudhsm-cli may have replaced bytes that are no UTF-8."""
-    return "label" in report.differing or "\\x" in report.label or "\N{REPLACEMENT CHARACTER}" in report.label
-
-
 def _find_without_label(search: KeySearch, report: ReportedKey) -> list[Key]:
     candidates = search.find_like(as_key(report))
-    return [key for key in candidates if _is_label_unknown(report) or not key.identity.label]
+    return [key for key in candidates if is_label_unknown(report) or not key.identity.label]
 
 
 def _may_be(report: ReportedKey, key: Key) -> bool:

@@ -79,6 +79,16 @@ def test_a_rename_joins_a_certificate_only_with_its_own_pair(site, kind):
     site.key("rename own web --pair")
 
 
+@pytest.mark.parametrize("chain", ["", "--chain"])
+def test_an_imported_certificate_gets_only_a_label_that_its_own_pair_has(site, chain):
+    for label in ("own", "other"):
+        site.key(f"generate ec --label {label} --for sign")
+    site.key("selfsign own --subject CN=web --out web.crt")
+    site.key(f"cert import web.crt --label other {chain}", (ExitCode.CONFLICT,))
+    site.key("rename other own --pair --allow-duplicate")
+    site.key(f"cert import web.crt --label own {chain}")
+
+
 @pytest.mark.parametrize("kind", ["aes", "rsa", "ec"])
 def test_lint_reports_unrelated_keys_under_one_label(site, kind):
     site.plant("ec", "stranger", "web")

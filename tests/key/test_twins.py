@@ -10,6 +10,7 @@ from support.world import CLUSTER, World
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 DELETE = f"--now test --confirm {CLUSTER[-6:]}"
 
@@ -91,6 +92,36 @@ def test_an_interrupted_deletion_is_resumed_by_its_reference(run, monkeypatch, i
     assert world.consoles.cluster.keys == (twin(1),)
 
 
+def test_a_key_whose_label_differs_between_hsms_is_deleted(run):
+    report = replace(twin(1), check_value="0x0a0a0a")
+    world = cluster(report)
+    world.consoles.cluster.keys = (replace(report, label="", differing=("label",)),)
+    ran = run(world, f"key delete 0x1 {DELETE}")
+    assert world.consoles.cluster.keys == (), ran.err
+
+
+def renamed(report):
+    return replace(report, label="needed", attributes={**report.attributes, "label": "needed"})
+
+
+@pytest.mark.parametrize("change", [renamed, lambda report: replace(report, check_value="0x0b0b0b")])
+def test_a_reference_that_now_means_something_else_is_not_deleted(run, monkeypatch, change):
+    first, second = (replace(twin(number), check_value="0x0a0a0a") for number in (1, 2))
+    world = cluster(first, second)
+
+    def lose_connection(*_):
+        raise Unreachable("app1", "down")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MemorySession, "delete_key", lose_connection)
+        run(world, f"key delete 0x2 {DELETE}")
+    world.consoles.cluster.keys = (first, change(second))
+    operation = run(world, "operation list -o name").out.split()[0]
+    ran = run(world, f"operation resume {operation} --confirm {CLUSTER[-6:]}")
+    assert len(world.consoles.cluster.keys) == 2
+    assert ran.code == ExitCode.CONFLICT
+
+
 @pytest.mark.parametrize(
     "keys",
     [
@@ -102,6 +133,27 @@ def test_an_interrupted_deletion_is_resumed_by_its_reference(run, monkeypatch, i
 )
 def test_a_key_is_not_used_if_another_could_answer(run, keys):
     assert "key rename 0x2 NEW" in run(cluster(*keys), f"key mac 0x2 {__file__}").err
+
+
+def test_a_wrapped_copy_of_a_twin_is_refused_while_planning(run):
+    world = cluster(twin(1), twin(2, extractable=True))
+    source, target, *_ = world.tokens.held
+    assert "key rename 0x2 NEW" in run(world, f"key copy 0x2 --from {source} --to {target} --dry-run").err
+
+
+def test_a_resumed_rename_sees_a_new_certificate(run, monkeypatch):
+    world = cluster(replace(twin(1), manage_quorum=0))
+
+    def lose_connection(*_):
+        raise Unreachable("app1", "down")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MemorySession, "set_attribute", lose_connection)
+        run(world, f"key rename mac web --confirm {CLUSTER[-6:]}")
+    for keys in world.tokens.held.values():
+        keys.append(Key(identity=Identity(ObjectClass.CERTIFICATE, b"", b"web"), key_type=""))
+    operation = run(world, "operation list -o name").out.split()[0]
+    assert "label web is already in use" in run(world, f"operation resume {operation} --confirm {CLUSTER[-6:]}").err
 
 
 def test_kms_gets_no_twin(run):

@@ -710,6 +710,7 @@ def _resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
     If several match, as the halves of a pair do, the secret or private key is taken, unless the name is a URI with a
     class. Raises NoSuchKey if none matches, and Conflict if the name is still ambiguous.
     """
+    name = replace(name, accepts_twin=False)  # a step finds its key again by name and fingerprint
     if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
         return choose(name, keys, ())
     return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
