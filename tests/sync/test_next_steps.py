@@ -14,6 +14,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, keys_of
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import adjust_for_repairs
@@ -156,9 +157,9 @@ def test_beside_a_key_store_a_failed_hsm_is_removed_only_if_the_counts_agree(own
 
 def test_the_override_for_a_key_store_is_not_advised_if_it_could_lose_a_user():
     user = SyncFinding(
-        EvidenceKind.USER, "bob", "its role differs", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause="role"
+        EvidenceKind.USER, "bob", "its role differs", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause=UserDefect.ROLE
     )
-    assert "sync evidence" in due_for_failed_hsm("kmsuser", 39, found(user))
+    assert "sync evidence" in due_for_failed_hsm("kmsuser", 39, found(user, "users"))
 
 
 def due_for_failed_hsm(owner, count, *looks):
