@@ -34,6 +34,8 @@ _VALUES_PER_PERIOD = SETTLED // _MINUTE
 """The number of values in the time for which a gap must last."""
 _FEWEST_VALUES = 8
 """How many values of that period must have arrived if the counts are changing."""
+_VALUES_FOR_VARIANCE = 2 * _VALUES_PER_PERIOD
+"""Fewer gaps than this, as of an HSM that has just joined, can by chance vary far less than they usually do."""
 _MEDIAN_WINDOW = 7
 """The number of consecutive gaps whose median is taken to smooth them."""
 _LONGEST_DELAY = 3
@@ -110,7 +112,8 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
         return GapTrend()
     fullest = counts.pop(_fullest_hsm_id(counts))
     growth = _Growth(fullest)
-    comparisons = {hsm_id: _compare(fullest, values, growth) for hsm_id, values in counts.items()}
+    usual_variance = _usual_variance(fullest, counts)
+    comparisons = {hsm_id: _compare(fullest, values, growth, usual_variance) for hsm_id, values in counts.items()}
     overshoots = sum(comparison.overshoots for comparison in comparisons.values())
     now = now or max(fullest)
     lasting = {}
@@ -120,10 +123,22 @@ def gap_trend(counts: Mapping[str, CountsByMinute], now: datetime | None) -> Gap
     return GapTrend(lasting=lasting, smallest=max(comparison.smallest_loss for comparison in comparisons.values()))
 
 
-def _compare(fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> _GapSeries | _NeighborComparison:
+def _usual_variance(fullest: CountsByMinute, others: Mapping[str, CountsByMinute]) -> float:
+    """Return the smallest variance of those HSMs' gaps that have enough values to tell; 0 if there is none."""
+    variances = []
+    for counts in others.values():
+        gaps = [fullest[minute] - count for minute, count in counts.items() if minute in fullest]
+        if len(gaps) >= _VALUES_FOR_VARIANCE:
+            variances.append(_gap_variance(gaps, ignored_changes=2))
+    return min(variances, default=0.0)
+
+
+def _compare(
+    fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth, usual_variance: float = 0.0
+) -> _GapSeries | _NeighborComparison:
     """Compare two HSMs minute by minute if they report in the same minutes, else by adjacent values."""
     if _share_minutes(fullest, counts):
-        return _GapSeries(fullest, counts, growth)
+        return _GapSeries(fullest, counts, growth, usual_variance)
     return _NeighborComparison(fullest, counts)
 
 
@@ -223,7 +238,7 @@ class _GapSeries:
     says that neither HSM's count has ever changed.
     """
 
-    def __init__(self, fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth) -> None:
+    def __init__(self, fullest: CountsByMinute, counts: CountsByMinute, growth: _Growth, usual_variance: float) -> None:
         self._pair = (fullest, counts)
         self._minutes = [minute for minute in counts if minute in fullest]
         self._gaps = [fullest[minute] - counts[minute] for minute in self._minutes]
@@ -233,6 +248,7 @@ class _GapSeries:
         variance = max(
             _gap_variance(self._gaps, ignored_changes=2),
             _gap_variance(self._gaps[-_VALUES_PER_PERIOD:], ignored_changes=1),
+            usual_variance,
         )
         by_growth = growth.explained_gap(variance)
         margin = _ALARM_DEVIATIONS * sqrt(variance)

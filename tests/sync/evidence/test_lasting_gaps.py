@@ -48,6 +48,29 @@ def test_a_gap_that_stays_is_found_with_its_size_and_beginning(count, size):
     assert (hsm_id, gap.size, gap.since, others) == ("b", size, NOW - 20 * MINUTE, [])
 
 
+def with_new_hsm(gap, *, others_scatter, others_ages=AGES):
+    """HSM "new" has reported for 16 minutes, and was behind by `gap` in each."""
+    counts = {
+        "a": counted(lambda age: WANDERING[age]),
+        "b": counted(lambda age: WANDERING[age] - others_scatter * (age % 2), others_ages),
+        "new": counted(lambda age: WANDERING[age] - gap, range(16, 0, -1)),
+    }
+    return gap_trend(counts, NOW)
+
+
+def test_the_few_gaps_of_a_new_hsm_are_judged_by_how_much_the_others_vary():
+    assert not with_new_hsm(5, others_scatter=4).lasting
+
+
+@pytest.mark.parametrize(("gap", "others_scatter"), [(1, 0), (20, 4)])
+def test_a_new_hsm_that_is_further_behind_than_the_others_vary_is_found(gap, others_scatter):
+    assert with_new_hsm(gap, others_scatter=others_scatter).lasting["new"].size == gap
+
+
+def test_the_gaps_of_another_new_hsm_excuse_nothing():
+    assert "new" in with_new_hsm(5, others_scatter=4, others_ages=range(16, 0, -1)).lasting
+
+
 def test_a_gap_that_grows_is_found():
     gap = trend(lambda age: max(0, 40 - age), lambda age: 500 - age).lasting["b"]
     assert gap.since < gap.steady_since
