@@ -2,7 +2,7 @@
 
     scripts/bench one-key [FACTOR [CHAIN...]]    on `lab up --slow-factor FACTOR`, by default 1
 
-The chains of verbs are pairs, secrets, changes, halves and references; by default all.
+The chains of verbs are pairs, secrets, changes, copy, halves and references; by default all.
 Each verb runs on both labs at the same time, so that both have the same machine. With the factor 0 nothing waits, and
 the ratios show the lab: after each change, SoftHSM reads the folder with all keys again.
 Exit code 1 if a ratio is above the goal.
@@ -56,7 +56,10 @@ CHAINS = {
         "enable": "enable pin-block-004",
         "set": "set pin-block-004 decrypt=false --confirm {word}",
         "copy, to the cluster": "copy visitor --from vault --to {cluster} --confirm {word}",
-        "rotate --disable-old": "rotate visitor --label leaving --disable-old --confirm {word}",
+        "rotate --disable-old": "rotate visitor --label successor --disable-old --confirm {word}",
+    },
+    "copy": {
+        "generate, to copy": "generate aes --label leaving --for data --extractable",
         "copy, from the cluster": "copy leaving --from {cluster} --to vault --confirm vault",
     },
     "halves": {
