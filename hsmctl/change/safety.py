@@ -178,7 +178,9 @@ class OperationChecks:
     def check_complete(self) -> None:
         """Raise Partial if the finished operation may have missed an HSM."""
         if check := self._lost_connection:
-            sync_check = Command("sync check", cluster=check.inputs["cluster_id"])
+            sync_check: str = Command("sync check", cluster=check.inputs["cluster_id"])
+            if self._plan.noun == "user":
+                sync_check += "; it cannot see a password or MFA key, so if you have replaced one, keep the old one too"
             fix = "when the host reaches every HSM: " + (_way_to_finish(self._plan, self._playbook) or sync_check)
             raise Partial("the change is known to be only on the connected HSMs", f"{check.refusal}: {check.why}", fix)
 

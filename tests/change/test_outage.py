@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from change.test_every_impact import lose_an_hsm
 from support.changes import scenes
-from support.changes.meanwhile import happen, interrupt
+from support.changes.meanwhile import BeforeRecord, happen, interrupt
 from support.changes.scenes import END, Scene, run
 from support.key.clones import CLONE
 from support.world import CLUSTER, HSMS
@@ -131,6 +131,18 @@ def test_a_change_that_cannot_be_finished_later_has_no_override(world, line, bef
     ran = run(world, f"{line} {OVERRIDE} {END}")
     assert ran.code == ExitCode.CONFLICT
     assert "has no override" in ran.err
+
+
+@pytest.mark.parametrize(
+    ("line", "warns"),
+    [(f"user change-password admin {SINK}", True), ("quorum register admin --key rsa.pem", False)],
+)
+def test_an_hsm_that_drops_out_during_the_last_change_makes_it_partial(tmp_path, line, warns):
+    with Scene(line, (OTHER_ADMIN,)).set_up(tmp_path / "world") as world:
+        ran = run(world, f"{line} {END}", BeforeRecord("step-started", 1, lambda: lose_an_hsm(world)))
+    assert ran.code == ExitCode.PARTIAL, ran.err
+    assert "hsmctl sync check" in ran.err
+    assert ("keep the old one" in ran.err) == warns
 
 
 def test_any_admin_changes_a_crypto_user(world):

@@ -49,16 +49,23 @@ class Pause:
             self._requests.watch(connection)
 
 
-class _Death:
-    def __init__(self, kind: str, number: int) -> None:
+class BeforeRecord:
+    """Calls `happen` just before the journal gets a record of one step."""
+
+    def __init__(self, kind: str, number: int, happen: Callable[[], object]) -> None:
         self._moment = kind, number
+        self._happen = happen
 
     def watch(self, connection) -> None:
-        def die(kind, fields):
+        def notice(kind, fields):
             if (kind, fields.get("number")) == self._moment:
-                raise Crash
+                self._happen()
 
-        connection.journal = _Intercepted(connection.journal, "append", die)
+        connection.journal = _Intercepted(connection.journal, "append", notice)
+
+
+def _die():
+    raise Crash
 
 
 def connect(world: World):
@@ -70,7 +77,7 @@ def connect(world: World):
 def interrupt(world: World, line: str, before: str = "step-started", number: int = 1) -> str:
     """Run a command until just before a record of a step; return the command line that resumes it."""
     with suppress(Crash):
-        ran = run(world, line, _Death(before, number))
+        ran = run(world, line, BeforeRecord(before, number, _die))
         raise AssertionError(f"it was not interrupted: {ran}")
     operation = connect(world).operations.all()[-1]
     return f"operation resume {operation.operation_id} --confirm '{operation.confirmation}'"
