@@ -98,8 +98,6 @@ class ClientSetups(Service):
             pair = pair.absolute_on_host(host)
         steps = self._configure_steps(cluster, state, pair, may_switch=may_switch)
         plan = self._plan(cluster, state, f"configure the CloudHSM client of {host}", steps, pair)
-        if pair or self.ownership().serves_only_others(state, cluster.cluster_id):
-            plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
         if cluster.state in BEFORE_TLS or any(
             self.use(ClientChecks).ca_expiry(pem, cluster) for pem in state.ca_files.values()
         ):
@@ -148,8 +146,7 @@ class ClientSetups(Service):
             _check_no_tunnel(cluster, findings)
             steps += self._configure_steps(cluster, state, pair)
         steps = [*self._absolute_ca_steps(cluster, state, ca), *self._spare_other_cas(cluster, state, steps)]
-        plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair)
-        plan = replace(plan, preconditions=self._mtls_checks(cluster, state, pair))
+        plan = self._plan(cluster, state, f"set up the CloudHSM client of {host}", steps, pair, joins=True)
         if not steps:
             return replace(plan, steps=())
         _check_changeable(state)
@@ -408,12 +405,6 @@ class ClientSetups(Service):
                 )
         return [component for component in state.components if component.own_tool]
 
-    def _mtls_checks(
-        self, cluster: Cluster, state: ClientState, pair: CertificatePaths | None
-    ) -> tuple[Precondition, ...]:
-        """Check that the cluster accepts the host with this certificate, or else with the one that it has."""
-        return self.use(MtlsGuard).check_host(cluster, state, pair.certificate if pair else "")
-
     def _check_pair(self, host: str, pair: CertificatePaths) -> None:
         """Check that a client certificate and its key exist on the host, and belong together."""
         if "-----BEGIN CERTIFICATE-----" not in self.connection.clients.read(host, pair.certificate):
@@ -429,8 +420,12 @@ class ClientSetups(Service):
         title: str,
         steps: Sequence[Step],
         pair: CertificatePaths | None = None,
+        *,
+        joins: bool = False,
     ) -> Plan:
         """Build the plan for one host from its steps, adding a final check and the warnings.
+
+        Mutual TLS must accept a host that `joins`, comes from another cluster, or gets the certificate of `pair`.
 
         There are up to three warnings, the gravest first. The host may lose other clusters: those that it serves
         instead of this one, and those whose entry a step takes over (`replaces`). New addresses end its use of a
@@ -457,6 +452,10 @@ class ClientSetups(Service):
             )
             warnings += self._host_list_advice(state.host, cluster, served_ids)
         steps = [replace(step, inputs={**step.inputs, "taken_from": " ".join(served_ids)}) for step in steps]
+        moves = sets_addresses and self.ownership().serves_only_others(state, cluster.cluster_id)
+        mtls_checks: tuple[Precondition, ...] = ()
+        if joins or moves or pair:
+            mtls_checks = self.use(MtlsGuard).check_host(cluster, state, pair.certificate if pair else "")
         return Plan(
             title=f"{title} for {cluster.cluster_id}",
             region=cluster.region,
@@ -465,6 +464,7 @@ class ClientSetups(Service):
             cluster_id=None,
             subject=f"client-{state.host}",
             steps=(*steps, check),
+            preconditions=mtls_checks,
             noun="client",
             warnings=tuple(warnings),
             checked_actions=(AccessAction.CONFIGURE_CLIENT, AccessAction.EDIT_ADDRESSES),

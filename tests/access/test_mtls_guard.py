@@ -10,7 +10,7 @@ import pytest
 from support.command_run import Ran, hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsoles
 from support.initialization import certificates
-from support.world import CLUSTER, HSMS, NOW, World, lab_context
+from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context
 
 from hsmctl.access.io.client_certificate import ClientCertificates
 from hsmctl.access.mtls_guard import MtlsGuard
@@ -352,3 +352,15 @@ def test_cluster_up_takes_no_host_from_another_cluster_that_this_one_would_rejec
     assert "app1 could not connect afterwards" in ran.out, ran.err
     assert ran.code == ExitCode.CONFLICT
     assert world.run(*up, "--allow-unreachable", "a certificate follows").code == ExitCode.OK
+
+
+@pytest.mark.parametrize("verb", ["configure", "fix"])
+def test_no_host_leaves_its_cluster_for_one_that_would_reject_it(world, verb):
+    member = hsm("hsm-zzzzzzzzzzz", ZONES[0], "10.9.9.9")
+    other = replace(world.plane.held[CLUSTER], cluster_id="cluster-zzzzzzzzzzz", hsms=(member,), tags={})
+    world.plane.held[other.cluster_id] = other
+    world.clients.hosts["app2"] = (member.address,)
+    del world.clients.shown["app2"]
+    ran = world.run("client", verb, "app2", "--cluster", CLUSTER, "--dry-run")
+    assert "app2 could not connect afterwards" in ran.out, ran.err
+    assert ran.code == ExitCode.CONFLICT
