@@ -125,6 +125,13 @@ class FleetState(NamedTuple):
             return KnownProblems()
         return KnownProblems(self.problems.get(cluster.cluster_id, ()), cluster.cluster_id in self.old_statuses)
 
+    def known_problems_for_keys(self, cluster: Cluster | None) -> KnownProblems:
+        """Return the same problems for the signs of keys, which age with the last sync check too."""
+        known_problems = self.known_problems(cluster)
+        if cluster and cluster.cluster_id in self.old_checks:
+            return known_problems._replace(is_old=True)
+        return known_problems
+
     def check(self, cluster: Cluster | None) -> SyncCheck:
         """Return the last check of a cluster, or an empty one; without a cluster, that of the context's tokens."""
         from hsmctl.screens.state.sync_check import SyncCheck

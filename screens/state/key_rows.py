@@ -364,7 +364,7 @@ def key_rows(
             return KeySync(mark, brief, problem.says, "Found by a sync check")
         if mark is sync.mark:
             return sync
-        return KeySync(mark, "outdated", "The status is not current", sync.source)
+        return KeySync(mark, "outdated", "The status or the sync check is not current", sync.source)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
         """Return a key's sync state from the first of these sources that knows the key.

@@ -55,7 +55,7 @@ DISTINCT_FAULTS = list({fault: name for name, fault in FAULTS.items() if name no
 """One name for each thing that the lab's faults do to the world."""
 SHOWN_IN_TABS = ("node-frozen", "key-missing", "user-password", "net-zone-detached")
 """The faults for which the short form also visits tabs; otherwise it reads only the overview."""
-PASS = re.compile(r"^ +✓ [A-Z]{2}[A-Z ]+  ", re.MULTILINE)
+PASS = re.compile(r"^[ ▐]+✓ [A-Z]{2}[A-Z ]+  ", re.MULTILINE)
 
 
 def world_with_key():
@@ -193,6 +193,21 @@ async def test_an_old_status_leaves_no_tick_on_any_subject(tmp_path):
         await visit(stage, "user")
         await stage.press("r")
         await stage.sees("✓ PASSED")
+
+
+@pytest.mark.parametrize("noun", ["key", "sync"])
+async def test_an_old_check_leaves_no_tick_on_keys_although_the_status_is_current(tmp_path, noun):
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path, (120, 40)) as stage:
+        await visit(stage, noun)
+        await stage.until(lambda: PASS.search(stage.text), "a pass")
+        stage.app.session.has_focus = False
+        world.clock.sleep(601)
+        await stage.app.session.refresh_status()
+        await stage.until(lambda: not PASS.search(stage.text), "no pass")
+        await stage.misses(f"✓ {KEY}")
+        await stage.press("c")
+        await stage.until(lambda: PASS.search(stage.text), "a new pass")
 
 
 async def test_what_a_shell_finds_has_the_status_read_at_once(tmp_path):

@@ -125,7 +125,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
                 if is_subject_of("sync", problem):
                     word = "unresolved" if problem.mark is Mark.BAD else problem_word(problem)
                     return sign(problem.mark), (f" {word}", TextRole.PLAIN)
-        known_problems = sessions.fleet.known_problems(cluster)
+        known_problems = sessions.fleet.known_problems_for_keys(cluster)
         if is_unchecked and sessions.fleet.is_checked(cluster):
             return sign(sign_of(tab_subject("sync"), known_problems)), (" no differences", TextRole.PLAIN)
         return result_cell(ui_check, known_problems, now())

@@ -437,7 +437,7 @@ class KeyScreen(ClusterOrTokenScreen):
             self._rebuild_rows()
 
     def _key_problems(self) -> KnownProblems:
-        return self.known_problems._replace(problems=self.subject_problems())
+        return self.fleet.known_problems_for_keys(self.cluster)._replace(problems=self.subject_problems())
 
     def _key_count_problem_ids(self) -> set[Hashable]:
         """Return the ids of the problems that say that CloudWatch's key counts differ between HSMs.
