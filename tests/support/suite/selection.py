@@ -11,9 +11,10 @@ LEFT_OUT = {
     "earlier releases and the manual's examples": ("recorded/*",),
     "the rest of the terminal UI": ("screens/*",),
     "the lab itself, and other tests on a live lab": ("lab/*", "*_live.py"),
-    "random walks, and sweeps over every change, fault and shape of a cluster": (
+    "random walks, and sweeps over every change, fault, network and shape of a cluster": (
         "model/*",
         "change/test_every_*.py",
+        "net/test_every_scenario.py",
         "status/test_every_fault_at_every_door.py",
         "status/test_healthy_shapes.py",
         "sync/test_laws_of_checks.py",
