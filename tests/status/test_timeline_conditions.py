@@ -1,6 +1,6 @@
 """Each condition of the rules of a timeline: what is listed, how it is worded, and what counts as an alarm."""
 
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -8,6 +8,7 @@ from support.status.timeline_world import ALICE, WHEN, event, logged
 from support.world import CLUSTER, HSMS
 
 from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.state.io.journal_file import to_json_value
 from hsmctl.status.rules.event_groups import group_repeated_events, resource_text
 from hsmctl.status.rules.timeline import (
     EventSource,
@@ -39,8 +40,7 @@ def record(kind, **more):
 def started(cluster_id=CLUSTER):
     steps = (Step(action="add", says="add"), Step(action="wait", says="wait", effect=Effect.WAIT))
     plan = Plan(title="grow", region="us-east-1", account="1", made_at=WHEN, cluster_id=cluster_id, steps=steps)
-    stored_plan = {**asdict(plan), "made_at": WHEN.isoformat()}
-    return record("operation-started", operation="op1", plan=stored_plan, caller=ALICE)
+    return record("operation-started", operation="op1", plan=to_json_value(plan), caller=ALICE)
 
 
 def test_only_events_of_the_period_are_listed():

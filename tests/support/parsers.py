@@ -46,7 +46,7 @@ _AWKWARD = (
 _VALUE = re.compile(rb'"[^"]*"|\[[^\[\]]*\]|\{[^{}]*\}|[\w.+/~-]+')
 _SECRET = Secret("correct horse")
 _HOST = ssh_config.SshAddress(host="app1")
-_SETTINGS = ssh_config._build_settings(_HOST, ssh_config._parse_options(SSH_OPTIONS), None)
+_SETTINGS = ssh_config._build_settings(_HOST, ssh_config._parse_options(SSH_OPTIONS), None, None)
 _ANSWERS = ("hsms", "users", "anchors", "enforcement", "quorum_tokens", "quorum_values", "token_path")
 
 
@@ -111,7 +111,8 @@ def _frame(data: bytes) -> None:
 
 def _ssh_answer(data: bytes) -> None:
     text = data.decode(errors="replace")
-    _result(ssh_config._build_settings, _HOST, ssh_config._parse_options(data.decode(errors="surrogateescape")), None)
+    options = ssh_config._parse_options(data.decode(errors="surrogateescape"))
+    _result(ssh_config._build_settings, _HOST, options, None, None)
     _result(parse_configuration, "a file", text)
     list(known_hosts._matching_lines(_SETTINGS, text, None))
     lines = [line.split(" ", 3) for line in text.splitlines()]
