@@ -354,13 +354,13 @@ class ClusterUp(Service):
         return later
 
     def _mtls_proofs(self, cluster: Cluster, hosts: ChosenHosts, backup_id: str) -> Proofs:
-        """Check that mutual TLS accepts the hosts of a restore, and those that serve another cluster."""
+        """Check that mutual TLS accepts the hosts of a restore, and those that come from another cluster."""
         guard = self.use(MtlsGuard)
         all_hosts = (hosts.main, *hosts.others)
         checks: list[Precondition] = []
         if cluster.cluster_id:
             for host in all_hosts:
-                if host.use:
+                if host.use and not host.is_configured:
                     checks += guard.check_host(cluster, host.state)
         elif backup_id:
             checks += guard.check_restore(self.use(Clusters).backup(backup_id), [host.state for host in all_hosts])

@@ -364,3 +364,18 @@ def test_no_host_leaves_its_cluster_for_one_that_would_reject_it(world, verb):
     ran = world.run("client", verb, "app2", "--cluster", CLUSTER, "--dry-run")
     assert "app2 could not connect afterwards" in ran.out, ran.err
     assert ran.code == ExitCode.CONFLICT
+
+
+def test_cluster_up_is_not_refused_for_a_host_that_keeps_both_its_clusters(world):
+    def inspect_with_second_cluster(host, inspect=world.clients.inspect):
+        state = inspect(host)
+        if host != "app3":
+            return state
+        cli = state.components[0]
+        own_entry = replace(cli.configuration.clusters[0], cluster_id=CLUSTER, client_certificate="")
+        entries = (own_entry, ConfiguredCluster(cluster_id="cluster-other", ca_file="/ca"))
+        return replace(state, components=(replace(cli, configuration=ClientConfiguration(clusters=entries)),))
+
+    world.clients.inspect = inspect_with_second_cluster
+    ran = world.run("cluster", "up", CLUSTER, "--hsms", "4", "--dry-run")
+    assert ran.code == ExitCode.OK, ran.out
