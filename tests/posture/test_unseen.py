@@ -212,3 +212,25 @@ def test_the_fix_leaves_an_event_rule_with_another_pattern_alone(operations, nam
     world = World()
     world.account.watches = lambda: (EventWatch(name="cloudhsm-deletions", operations=operations, recipients=()),)
     assert f"put-rule --name {name} " in findings(world, "LG-08")[0]["fix"]
+
+
+@pytest.mark.parametrize("reasons", [("", "denied"), ("denied", "")])
+def test_a_trail_that_was_unreadable_once_hides_only_its_own_values(tmp_path, reasons) -> None:
+    world = World()
+    before, after = (replace(world.account.trail, name="other", unread=why, is_logging=not why) for why in reasons)
+    world.account.trails = lambda: (world.account.trail, before)
+    hsmctl(world, "posture", "snapshot", "--baseline", folder=tmp_path)
+    world.account.trails = lambda: (replace(world.account.trail, is_logging=False), after)
+    assert [change["name"] for change in compare(world, tmp_path)["changes"]] == ["all"]
+
+
+def test_the_same_denial_for_another_session_hides_no_new_network_rule(world, tmp_path) -> None:
+    (baseline,) = (tmp_path / "posture").iterdir()
+    document = json.loads(baseline.read_text())
+    rule = {"kind": "network rule", "scope": CLUSTER}
+    for name, objects in {"old": [], "new": [{**rule, "name": "sg-1 in 2223 0.0.0.0/0", "values": {}}]}.items():
+        caller = f"arn:aws:sts::111122223333:assumed-role/auditor/{name}"
+        why = f"ec2:GetManagedPrefixListEntries: User: {caller} is not authorized"
+        document["data"].update(objects=objects, unread=[{**rule, "why": why}])
+        (tmp_path / name).write_text(json.dumps(document))
+    assert hsmctl(world, "posture", "diff", str(tmp_path / "old"), str(tmp_path / "new")).code == ExitCode.NO

@@ -5,12 +5,13 @@ An object is identified by its kind, its name and its scope, which is the id of 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.posture.rules.snapshot import OPTIONAL_VALUES, ObjectKind, PostureSnapshot, SnapshotObject
+from hsmctl.posture.rules.snapshot import OPTIONAL_VALUES, ObjectKind, PostureSnapshot, SnapshotObject, UnreadKind
 
 
 class ChangeWord(StrEnum):
@@ -83,9 +84,8 @@ def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ..
 
 
 def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
-    # A read that failed alike both times explains no difference in the rest.
-    old_gaps = {(unread.kind, unread.scope) for unread in old.unread if unread not in new.unread}
-    new_gaps = {(unread.kind, unread.scope) for unread in new.unread if unread not in old.unread}
+    old_gaps = set(_own_gaps(old, new))
+    new_gaps = set(_own_gaps(new, old))
     before = _index_objects(old)
     after = _index_objects(new)
     for key in dict.fromkeys((*before, *after)):
@@ -94,9 +94,10 @@ def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[Snapsh
         latest = new_item or old_item
         if latest is None or not (old.covers(latest.scope) and new.covers(latest.scope)):
             continue
-        if new_item and (latest.kind, latest.scope) in old_gaps:
+        explaining_gaps = {key, (latest.kind, latest.scope)}
+        if new_item and explaining_gaps & old_gaps:
             continue
-        if old_item and (latest.kind, latest.scope) in new_gaps:
+        if old_item and explaining_gaps & new_gaps:
             continue
         if old_item is None:
             yield _make_change(ChangeWord.ADDED, latest, values_text(latest))
@@ -104,6 +105,24 @@ def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[Snapsh
             yield _make_change(ChangeWord.REMOVED, latest, values_text(latest))
         elif changed_values := _describe_changed_values(old_item, new_item):
             yield _make_change(ChangeWord.CHANGED, latest, changed_values)
+
+
+def _own_gaps(snapshot: PostureSnapshot, other: PostureSnapshot) -> Iterator[tuple[str, ...]]:
+    """Yield the kind and scope of each failed read, and the object's name too if the reason begins with one.
+
+    A read that failed alike for `other` is left out, because it explains no difference.
+    """
+    objects = _index_objects(snapshot)
+    other_failures = set(map(_without_caller, other.unread))
+    for unread in snapshot.unread:
+        if _without_caller(unread) not in other_failures:
+            key = (unread.kind, unread.scope, unread.why.partition(": ")[0])
+            yield key if key in objects else (unread.kind, unread.scope)
+
+
+def _without_caller(unread: UnreadKind) -> UnreadKind:
+    """Remove the caller from AWS's denial, because the name of a role's session can differ in every run."""
+    return replace(unread, why=re.sub(r"User: \S+", "", unread.why))
 
 
 def _index_objects(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
