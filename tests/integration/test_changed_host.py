@@ -164,3 +164,8 @@ def test_a_failed_setup_puts_back_the_certificate_on_the_token(world, name, valu
 def test_options_for_a_new_certificate_are_not_ignored_silently(world, options, warns) -> None:
     world.do(APPLY)
     assert ("no certificate is issued" in world.do(f"integration plan web {options}").out) is warns
+
+
+def test_a_server_name_with_a_final_dot_fits_the_certificate_issued_for_it(world) -> None:
+    world.do(APPLY.replace("a.test", "a.test."))
+    assert world.problems() == {}

@@ -157,10 +157,9 @@ def certificate_finding(
 
 
 def _is_valid_for_name(certificate: ServiceCertificate, name: str) -> bool:
-    return bool(
-        {name.lower(), f"*.{name.lower().partition('.')[2]}"}
-        & {alternative_name.lower() for alternative_name in certificate.names}
-    )
+    name = name.lower().removesuffix(".")
+    certified_names = {alternative_name.lower().removesuffix(".") for alternative_name in certificate.names}
+    return name in certified_names or f"*.{name.partition('.')[2]}" in certified_names
 
 
 def handshake_finding(integration: Integration, key: ServiceKey, served: Sequence[ServiceCertificate]) -> Finding:
