@@ -296,7 +296,7 @@ class KeyCopy(Service):
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):
             with self._open_token(step, end) as (replica, token):
-                self._transport.delete_leftovers(replica, token, is_resuming=True)
+                self._transport.delete_leftovers(replica, token, copy_to=_target_of(step))
         with self._open_token(step, "to") as (target, token):
             if not token.objects.find(_search_attributes(key)):
                 return None
@@ -326,7 +326,7 @@ class KeyCopy(Service):
         with ExitStack() as later_errors, self._transport.reserve_name() as name:
             with self._open_token(step, "to") as (target, token):
                 self._transport.delete_leftovers(target, token)
-                self._transport.begin(target, token, name)
+                self._transport.begin(target, token, name, copy_to=_target_of(step))
             try:
                 yield f"{target.name} generates a temporary key pair"
                 with self._open_token(step, "to") as (target, token):
@@ -340,7 +340,7 @@ class KeyCopy(Service):
                         wrapped = self._wrap(
                             source,
                             token,
-                            key,
+                            step,
                             public_numbers,
                             target_facts,
                             forced_hash or oaep_hash(source_facts, target_facts),
@@ -361,7 +361,7 @@ class KeyCopy(Service):
         self,
         source: Replica,
         token: Token,
-        key: Key,
+        step: Step,
         public_numbers: dict[str, bytes],
         target_facts: TokenFacts,
         hash_name: str,
@@ -369,11 +369,11 @@ class KeyCopy(Service):
         """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
         self._transport.delete_leftovers(source, token)
         source_facts = token.objects.describe()
-        original = _find_unchanged(token, key, source)
+        original = _find_unchanged(token, key_of_inputs(step.inputs), source)
         point = {}
         if target_facts.is_nss:
             point = _point_for_nss(token, original)
-        with self._transport.temporary(source, token) as name:
+        with self._transport.temporary(source, token, copy_to=_target_of(step)) as name:
             aes_key = self._transport.create_aes_key(token, name)
             # Class 2 is a public key, and key type 0 is RSA.
             public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
@@ -454,6 +454,11 @@ class KeyCopy(Service):
         return self.use(PlannedTokens).open_token(
             step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
         )
+
+
+def _target_of(step: Step) -> str:
+    target = TokenInputs.at(step.inputs, "to")
+    return target.cluster or target.name
 
 
 def _uncompared_check(key: Key, target: CopyEnd) -> Precondition:

@@ -48,15 +48,16 @@ class TransportKeys(Service):
     `remove_excess_rights`, which enforces the given attributes, or else deletes the key and raises Conflict.
     """
 
-    def delete_leftovers(self, replica: Replica, token: Token, *, is_resuming: bool = False) -> int:
+    def delete_leftovers(self, replica: Replica, token: Token, *, copy_to: str = "") -> int:
         """Delete the transport keys that dead processes left on this token; return the number of objects.
 
         Args:
-            is_resuming: Also delete the new keys of other machines, where the operation may have been interrupted.
+            copy_to: The target of a copy that is resumed. A target has only one open operation, so the keys of a copy
+                to it are deleted even if another machine has just made them.
         """
         deleted = 0
         for record in self._leftovers(replica, token):
-            if not is_resuming and self._may_be_used_elsewhere(record):
+            if record.get("copy_to") != copy_to and self._may_be_used_elsewhere(record):
                 continue
             name = TransportName.from_id(bytes.fromhex(str(record["id"])))
             # `claim` yields True if it got the lock, which means that no running command uses these keys.
@@ -81,12 +82,12 @@ class TransportKeys(Service):
                     raise
                 raise _vanished_error("a transport key or the key itself") from error
 
-    def begin(self, replica: Replica, token: Token, name: TransportName) -> None:
-        """Write a reserved name to the journal, before any object has it."""
-        user = {}
+    def begin(self, replica: Replica, token: Token, name: TransportName, *, copy_to: str = "") -> None:
+        """Write a reserved name to the journal, before any object has it. A copy adds its target."""
+        fields = {"copy_to": copy_to} if copy_to else {}
         if replica.cluster_id:
-            user = {"user": self.connection.logins.get(replica).user}
-        self._record("transport-made", replica, name, place=exact_identity(replica, token), **user)
+            fields["user"] = self.connection.logins.get(replica).user
+        self._record("transport-made", replica, name, place=exact_identity(replica, token), **fields)
 
     def end(self, replica: Replica, token: Token, name: TransportName) -> int:
         """Delete all objects with this name; return their number."""
@@ -97,10 +98,10 @@ class TransportKeys(Service):
         return len(keys)
 
     @contextmanager
-    def temporary(self, replica: Replica, token: Token) -> Iterator[TransportName]:
+    def temporary(self, replica: Replica, token: Token, *, copy_to: str = "") -> Iterator[TransportName]:
         """Yield a reserved and journaled name; all objects with that name are deleted after the block."""
         with self.reserve_name() as name:
-            self.begin(replica, token, name)
+            self.begin(replica, token, name, copy_to=copy_to)
             try:
                 yield name
             finally:

@@ -130,19 +130,22 @@ def test_the_label_is_checked_again_when_the_copy_is_made(world: ClusterWorld, n
         list(connection.use(KeyCopy).runners[step.action].run(step, {}))
 
 
-@pytest.mark.parametrize("call", ["prove", "destroy"])
-def test_a_failure_after_the_unwrap_leaves_a_copy_that_resuming_proves(world: ClusterWorld, call: str) -> None:
+@pytest.mark.parametrize(
+    ("call", "ckr", "code"),
+    [("prove", "CKR_FUNCTION_FAILED", 6), ("destroy", "CKR_FUNCTION_FAILED", 6), ("prove", "CKR_DEVICE_REMOVED", 7)],
+)
+def test_a_failure_after_the_unwrap_leaves_a_copy_that_resuming_proves(world: ClusterWorld, call, ckr, code) -> None:
     world.real.mirror("gamma", "beta")
     part = world.real["beta"] if call == "prove" else world.real["beta"].objects
     working_call = getattr(part, call)
 
     def fail_once(*_, **__):
         setattr(part, call, working_call)
-        raise DeviceError("the token refused", ckr="CKR_FUNCTION_FAILED")
+        raise DeviceError("the token refused", ckr=ckr)
 
     setattr(part, call, fail_once)
     ran = world.run(*COPY)
-    assert ran.code == ExitCode.PARTIAL, ran.err
+    assert ran.code == code, ran.err
     (operation,) = world.run("operation", "list", "-o", "name").out.split()
     assert f"operation resume {operation}" in ran.err
     assert "the same answer" in world.run("operation", "resume", operation, *COPY[-2:]).out
@@ -164,11 +167,13 @@ def test_a_copy_leaves_the_transport_keys_that_a_colleague_may_be_using(tmp_path
     assert bool(world.real["alpha"].objects.find({"label": name.label})) is is_kept
 
 
-def test_a_colleague_who_resumes_a_copy_deletes_its_transport_keys(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("end", "cluster"), [("alpha", None), ("beta", CLUSTER)])
+def test_a_colleague_who_resumes_a_copy_deletes_only_its_transport_keys(tmp_path, end, cluster) -> None:
     world = TeamClusterWorld(tmp_path)
     world.real.mirror("gamma", "beta")
     world.ok("key", "generate", "aes", "--label", "data", "--extractable")
-    objects = world.real["beta"].objects
+    token = world.real[end]
+    objects = token.objects
     destroy = objects.destroy
 
     def fail_once(_):
@@ -177,11 +182,16 @@ def test_a_colleague_who_resumes_a_copy_deletes_its_transport_keys(tmp_path: Pat
 
     objects.destroy = fail_once
     world.run(*COPY)
+    connection = world.hsmctl()
+    in_use = TransportName.fresh()
+    replica = connection.replicas.planned(end, cluster, "")
+    connection.use(TransportKeys).begin(replica, token, in_use, copy_to="another token")
+    connection.use(TransportKeys).create_aes_key(token, in_use)
     world.machine = "b"
     connection = world.hsmctl()
     step = connection.operations.all()[-1].plan.steps[0]
     connection.use(KeyCopy).runners[step.action].look(step, {})
-    assert [key.identity.label for key in world.real["beta"].inventory().keys] == [b"data"]
+    assert sorted(key.identity.label for key in token.inventory().keys) == [b"data", in_use.label]
 
 
 @pytest.mark.parametrize("end", ["from", "to"])
