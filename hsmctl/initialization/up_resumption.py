@@ -49,6 +49,15 @@ class UpResumption(Service):
                 return operation
         return None
 
+    def find_replaced(self, request: UpRequest) -> Operation | None:
+        """Return the operation that this request would abandon for a new plan, or None."""
+        operation = self.find_interrupted(request.name)
+        if operation is None or self.connection.operations.running_by(operation):
+            return None
+        if self.is_overtaken(operation) or (not has_same_options(operation, request) and self.may_replace(operation)):
+            return operation
+        return None
+
     def is_overtaken(self, operation: Operation) -> bool:
         """Return whether the operation is out of date, because the cluster was changed outside it.
 

@@ -3,13 +3,14 @@
 from dataclasses import replace
 
 import pytest
-from support.changes.meanwhile import Pause
+from support.changes.meanwhile import Pause, interrupt
 from support.changes.scenes import run
 from support.initialization import certificates
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion, Killed
 from support.world import NOW
 
 from hsmctl.aws.cluster import Certificates
+from hsmctl.change.operations import lock_account
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.host.rules.client_check import ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.up_hosts import UpHosts
@@ -147,3 +148,61 @@ def test_an_operation_that_goes_on_during_the_prompt_is_not_replaced(region):
     region.context = CONTEXT
     ran = run(region, "cluster up orders --hsms 5 --confirm orders", Pause(lambda: grow_until(4)))
     assert "was resumed meanwhile" in ran.err
+
+
+def interrupt_growth(region):
+    region.journal.left = 8
+    with pytest.raises(Killed):
+        region.run(*GROW)
+    return region.hsmctl().operations.all()[-1]
+
+
+def test_a_dry_run_with_other_options_is_not_blocked_by_the_operation_that_it_would_replace(region):
+    operation = interrupt_growth(region)
+    ran = region.run(*UP, "--hsms", "5", "--dry-run")
+    assert ran.code == 0, ran.out
+    assert f"replaces the interrupted operation {operation.operation_id}" in ran.err
+    assert region.hsmctl().operations.all()[-1] == operation
+
+
+def test_a_dry_run_with_the_same_options_advises_resuming(region):
+    operation = interrupt_growth(region)
+    assert f"operation resume {operation.operation_id}" in region.run(*GROW, "--dry-run").out
+
+
+def test_a_dry_run_is_blocked_by_a_running_operation(region):
+    plan = interrupt_growth(region).plan
+    with region.hsmctl(CONTEXT, folder=region.folder).locks.hold(plan.target, lock_account(plan)):
+        assert "wait until it has finished" in region.run(*UP, "--hsms", "5", "--dry-run").out
+
+
+def test_a_dry_run_is_blocked_by_an_operation_that_may_have_ordered_an_hsm(region):
+    region.context = CONTEXT
+    interrupt(region, " ".join(GROW), "step-done")
+    assert "another operation is open" in region.run(*UP, "--hsms", "5", "--dry-run").out
+
+
+def test_a_dry_run_passes_over_an_outdated_operation_and_leaves_it_open(region):
+    operation = interrupt_growth(region)
+    region.plane.held.clear()
+    assert "replaces the interrupted operation" in region.run(*GROW, "--dry-run").err
+    assert region.hsmctl().operations.all()[-1] == operation
+
+
+def test_a_user_whose_coverage_is_not_reported_is_not_refused(region):
+    users = tuple(replace(user, coverage="unknown") for user in region.plane.hsms.listing())
+    region.plane.hsms.listing = lambda: users
+    ran = region.run(*UP)
+    assert ran.code == 0, ran.err
+
+
+def test_a_reason_to_switch_is_not_applied_to_a_host_that_serves_the_cluster_already(region):
+    configuration = ClientConfiguration(clusters=(ConfiguredCluster(cluster_id="cluster-other", ca_file="/ca"),))
+    side_file = Component(name="pkcs11", path="/etc/second.cfg", configuration=configuration, own_tool=False)
+    inspect = region.clients.inspect
+    region.clients.inspect = lambda host: replace(inspect(host), components=(*inspect(host).components, side_file))
+    region.context = CONTEXT
+    other_ca = certificates.root("other", NOW).pem
+    pause = Pause(lambda: setattr(region.clients, "ca", other_ca))
+    assert "another cluster needs /ca" in run(region, " ".join(GROW) + " --switch-client spare", pause).err
+    assert region.clients.ca == other_ca

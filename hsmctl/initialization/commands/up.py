@@ -189,7 +189,11 @@ def up(
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)
         return _finish(session, earlier.plan, events, None, save=options.save)
+    if options.dry_run and session.hand_over is None:
+        earlier = connection.use(UpResumption).find_replaced(request)
     plan = service.plan(request)
+    if earlier:
+        session.out.say(f"this plan replaces the interrupted operation {earlier.operation_id}")
     # No step is missing, so nothing is confirmed; only the checks run, and new settings are saved or suggested.
     if runs_here and not plan.steps:
         check_preconditions(operations.with_preconditions(plan, session.playbook(connection, NOUN), earlier))
