@@ -102,7 +102,7 @@ def start_module(module: Module, lock: int) -> Module:
     the lock is taken, SoftHSM is initialized twice: once to identify it, and again after waiting. Other libraries never
     wait.
 
-    Raises Refused if the library cannot be initialized.
+    Raises Refused if the library cannot be initialized, or if it is SoftHSM and the file cannot be locked.
 
     Args:
         lock: The descriptor of an open file to lock.
@@ -115,15 +115,16 @@ def start_module(module: Module, lock: int) -> Module:
         module.finalize()
         sys.stderr.write("waiting for another process that uses this SoftHSM folder\n")
         sys.stderr.flush()
-        _acquire_lock(lock)
+        if not _acquire_lock(lock):
+            raise Refused("", "cannot lock SoftHSM against a second login, which needs a local file system")
         module.initialize()
     return module
 
 
 def _acquire_lock(lock: int, flags: int = 0) -> bool:
-    """Lock the file exclusively and return True; with LOCK_NB in `flags`, return False instead of waiting."""
+    """Lock the file exclusively, and return whether that has worked. With LOCK_NB in `flags`, do not wait."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | flags)
-    except BlockingIOError:
+    except OSError:  # it is taken, or this is NFS, which refuses if the file is open only for reading
         return False
     return True
