@@ -23,7 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, NotFound, Partial, Unreachable, UsageError, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
-from hsmctl.change.rules.impact import Impact, finish_by_repeating
+from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_repeating
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
@@ -139,7 +139,7 @@ class MutualTls(AdminPlans):
                 self._find_registered,
                 uses=_with_anchor_file(admin_uses),
                 impact=Impact.THROUGH_CLI,
-                to_finish=finish_by_repeating,
+                to_finish=_finish_registration,
             ),
             AccessAction.DEREGISTER_ANCHOR: as_admin(
                 self._deregister,
@@ -453,6 +453,10 @@ class MutualTls(AdminPlans):
             anchors = console.anchors()
         self.use(CertificateNotes).note_anchors(AdminAccess.of(step.inputs).cluster_id, anchors)
         return anchors
+
+
+def _finish_registration(_: Step, __: Plan) -> str:
+    return f"{REPEAT}; until then keep the clients' present certificates, because an HSM that returns rejects this CA"
 
 
 def _as_doubt(check: Precondition) -> Precondition:

@@ -32,13 +32,13 @@ def finish_setting(step: Step, plan: Plan) -> str:
     if user.role is Role.ADMIN and AdminAccess.of(step.inputs).admin.lower() != ADMIN_NAME:
         return ""
     sync_check = finish_by_sync_check(step, plan)
+    change = Command("user change-password", user.name, cluster=plan.cluster_id)
     if step.action == AccessAction.CREATE_USER:
-        return sync_check
+        return sync_check + f"; if {user.name} was also deleted in this outage, an HSM has its old password: " + change
     # A repair leaves a user with MFA exactly if it finds the key, whichever of the two the operator has asked for.
     if step.action == AccessAction.ENROL_MFA:
         return sync_check + f"; if the repair that it advises disables MFA, {REPEAT}"
     ends_mfa = step.action == AccessAction.REMOVE_MFA and not CoverageInputs.of(plan.steps[-1].inputs).had_mfa
     if is_user_repair(plan) and not ends_mfa:
-        change = Command("user change-password", user.name, cluster=plan.cluster_id)
         return sync_check + "; if that passes although you have set a new password: " + change
     return f"{REPEAT}; until then, an HSM that returns refuses the new password and can lock {user.name}"

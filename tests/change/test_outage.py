@@ -59,6 +59,22 @@ def test_a_check_finds_the_user_or_mfa_that_an_hsm_has_missed(tmp_path, line):
         assert "user repair b" in run(world, "sync check").out
 
 
+def test_a_user_that_was_deleted_and_created_in_one_outage_gets_its_password_again(world):
+    happen(world, f"user create bob --role admin {SINK}")
+    miss_an_hsm(world, f"user delete bob {END}")
+    advice = miss_an_hsm(world, f"user create bob --role admin {SINK}-new")
+    assert "bob" not in run(world, "sync check").out
+    assert "user change-password bob" in advice
+    happen(world, f"user change-password bob {SINK}-new {END}")
+    assert_same_everywhere(world, "bob")
+
+
+def test_clients_are_to_keep_their_certificates_until_every_hsm_has_a_new_trust_anchor(tmp_path):
+    line = "mtls register anchor.pem"
+    with Scene(line).set_up(tmp_path / "world") as world:
+        assert "keep the clients' present certificates" in miss_an_hsm(world, line)
+
+
 def test_an_enrolment_is_repeated_after_the_repair_that_disables_mfa(tmp_path):
     line = f"user mfa enrol b --key rsa.pem {END}"
     with Scene(line, (OTHER_ADMIN,)).set_up(tmp_path / "world") as world:
