@@ -168,3 +168,8 @@ def test_only_the_owner_begins_a_repair(tmp_path: Path) -> None:
     made = world(replace(KEY, owners={"ann": "full"}, shared={"crypto_user": "full"}))
     assert "--crypto-user ann" in repair(made, tmp_path, "kek", "--set", "wrap=true").err
     assert hsmctl(made, "sync", "hold", "list", folder=tmp_path).out == ""
+
+
+def test_a_key_whose_owner_is_not_reported_is_repaired(tmp_path: Path) -> None:
+    ran = repair(world(replace(KEY, owners={}, shared={})), tmp_path, "kek", "--set", "wrap=true")
+    assert ran.code == ExitCode.OK, ran.err
