@@ -130,7 +130,7 @@ class NeededObjects:
                 self.add_client_vpn(vpn)
             else:
                 self.add(NetworkKind.CLIENT_VPNS, region, SelectBy.BY_ID, attachment.resource_id)
-        else:
+        elif attachment.kind == "direct-connect-gateway":
             self.add(NetworkKind.DX_ASSOCIATIONS, region, SelectBy.BY_GATEWAY, attachment.gateway_id)
             self._add_direct_connect(region, {attachment.resource_id})
 

@@ -11,6 +11,8 @@ from support.net.network_rows import (
     acl,
     entry,
     route,
+    subnet,
+    table,
     transit_route,
 )
 from support.net.network_world import collected
@@ -128,3 +130,53 @@ def test_a_new_attachment_subnet_must_not_block_a_path_that_works():
     only_the_site = [entry(100, "allow", ANYWHERE), entry(100, "allow", SITE, out=True)]
     document["snapshot"]["NetworkAcls"].append(acl("acl-h3", "vpc-h", ["sn-h3"], only_the_site))
     assert "would harm the path" in objection(document | {"hsm": document["hsms"][2]})
+
+
+@pytest.mark.parametrize(
+    ("client", "blackhole", "is_withheld"),
+    [
+        ({"kind": "group", "id": "sg-c"}, "10.1.11.0/28", True),
+        ({"kind": "group", "id": "sg-c"}, "10.1.11.0/24", False),
+        ({"kind": "eni", "id": "eni-c"}, "10.1.11.0/28", False),
+        ({"kind": "cidr", "addr": "10.1.11.0/28"}, "10.1.11.0/28", False),
+    ],
+)
+def test_a_blackhole_route_for_part_of_a_subnet_is_not_lifted_for_others(client, blackhole, is_withheld):
+    document = scenario("transit") | {"client": client}
+    routes(document).append(transit_route(blackhole, None))
+    assert ask(document).primary.only_shows_details is is_withheld
+
+
+@pytest.mark.parametrize("inspected", [[], ["10.44.0.0/16"]])
+def test_a_lost_route_to_an_inspection_vpc_is_not_replaced_by_a_direct_one(inspected):
+    document = organization.inspection_vpc().document
+    routes(document)[:] = [routes(document)[0] | {"DestinationCidrBlock": cidr} for cidr in inspected]
+    assert "would bypass the inspection in vpc-fw" in objection(document)
+
+
+def test_a_table_with_direct_routes_gets_another_beside_an_inspection_vpc():
+    document = organization.inspection_vpc().document
+    routes(document)[:] = document["snapshot"]["TgwRoutes"]["tgw-rtb-fw"][:1]
+    assert "enable-transit-gateway-route-table-propagation" in ask(document).primary.fix
+
+
+def test_the_table_of_the_inspection_vpc_gets_direct_routes():
+    document = organization.inspection_vpc().document
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-fw"].clear()
+    assert "create-transit-gateway-route" in ask(document).primary.fix
+
+
+def test_replies_are_not_routed_around_the_firewall_that_requests_pass():
+    document = scenario("transit")
+    snapshot = document["snapshot"]
+    own_vpc = row(document, "Vpcs", "vpc-h")
+    to_client = row(document, "RouteTables", "rtb-h")["Routes"].pop()
+    snapshot["Subnets"].append(subnet("sn-fw", "vpc-h", "10.0.50.0/28"))
+    snapshot["NetworkAcls"].append(acl("acl-fw", "vpc-h", ["sn-fw"]))
+    snapshot["VpcEndpoints"] = [{"VpcEndpointId": "vpce-1", "VpcId": "vpc-h", "SubnetIds": ["sn-fw"]}]
+    del row(document, "RouteTables", "rtb-h")["Associations"][-3:]
+    snapshot["RouteTables"] += [
+        table("rtb-in", own_vpc, ["sn-ht1", "sn-ht2", "sn-ht3"], route("10.0.1.0/24", "vpce-1"), main=False),
+        table("rtb-fw", own_vpc, ["sn-fw"], to_client, main=False),
+    ]
+    assert "would bypass vpce-1" in objection(document)

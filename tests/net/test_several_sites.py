@@ -214,3 +214,62 @@ def test_the_links_behind_an_appliance_count_only_if_its_vpc_routes_to_them():
     assert FindingCode.VPN_TUNNELS_ALL_DOWN in deciding(ask(document))
     row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = []
     assert deciding(ask(document)) == {FindingCode.RT_MIDDLEBOX}
+
+
+@pytest.mark.parametrize("verb", ["explain", "links"])
+def test_a_working_ipv6_session_does_not_hide_the_outage_of_ipv4(verb):
+    document = connect(scenario("vpn"), "private", "vgw-1", "10.0.0.0/16")
+    row(document, "VirtualInterfaces", "dxvif-1")["bgpPeers"] = [
+        {"addressFamily": "ipv4", "bgpStatus": "down"},
+        {"addressFamily": "ipv6", "bgpStatus": "up"},
+    ]
+    document["snapshot"]["VifRoutes"]["dxvif-1"] = [{"cidr": "2600:ee::/32", "routeDirection": "accepted"}]
+    assert data_of(document, verb, HOST)["verdict"] == "degraded"
+
+
+def isolate(document, attachment_id):
+    row(document, "TransitGatewayAttachments", attachment_id)["Association"]["TransitGatewayRouteTableId"] = "tgw-rtb-2"
+    return document
+
+
+def test_an_outage_is_not_blamed_on_the_isolation_of_another_site():
+    document = isolate(with_silent_vpn(scenario("transit-dx-down")), "att-2")
+    document["snapshot"]["TransitGatewayAttachments"].reverse()
+    assert deciding(asked(document)) == {FindingCode.DX_BGP_DOWN, FindingCode.TGW_NO_ROUTE}
+    assert data_of(document, "exposure", "eni-app")["verdict"] == "unknown"
+
+
+def test_no_fix_lets_in_a_link_that_may_serve_another_site():
+    document = isolate(isolate(with_silent_vpn(scenario("transit-dx-down")), "att-2"), "att-x")
+    assert all(cause.only_shows_details for cause in asked(document).causes)
+
+
+def test_an_outage_of_connect_does_not_send_its_traffic_to_a_vpn():
+    document = with_silent_vpn(scenario("transit-connect"))
+    routes(document).pop()
+    assert all(cause.only_shows_details for cause in asked(document).causes)
+    assert data_of(document, "links", HOST)["verdict"] == "blocked"
+
+
+@pytest.mark.parametrize(
+    ("announced", "propagating", "verdict"),
+    [([], ["att-x"], "unknown"), ([], [], "closed"), ([PARTNER], ["att-x"], "closed")],
+)
+def test_connect_that_has_lost_all_its_routes_closes_no_source(announced, propagating, verdict):
+    document = scenario("transit-connect")
+    routes(document)[1:] = [routes(document)[1] | {"DestinationCidrBlock": cidr} for cidr in announced]
+    document["snapshot"]["TgwPropagations"]["tgw-rtb-1"][1:] = propagating
+    assert data_of(document, "exposure", "eni-app")["verdict"] == verdict
+
+
+def test_a_partner_does_not_close_a_source_whose_vpn_has_lost_its_routes():
+    document = scenario("vpn")
+    row(document, "RouteTables", "rtb-h")["Routes"].pop()
+    for tunnel in row(document, "VpnConnections", "vpn-1")["VgwTelemetry"]:
+        tunnel["AcceptedRouteCount"] = 0
+    assert data_of(add_partner(document, static=False), "exposure", "eni-app", PARTNER)["verdict"] == "unknown"
+
+
+def test_exposure_does_not_advise_opening_the_path_of_an_unregistered_source():
+    (source,) = data_of(scenario("dx-narrow-prefix"), "exposure", "eni-app")["sources"]
+    assert source["why"]["fix"] == f"hsmctl net explain --client {SITE}"

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm, HsmState
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.explain import PathQuery, explain
@@ -49,8 +50,12 @@ _GROUP_OF_NEW_INTERFACE = SecurityGroup(
 )
 
 
-_PASSING_FAULTS = OUTAGES | {FindingCode.VPN_NO_ACCEPTED_ROUTES}
+_PASSING_FAULTS = OUTAGES | {FindingCode.VPN_NO_ACCEPTED_ROUTES, FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE}
 """The faults of a link that can end by themselves, and bring its routes back."""
+_OF_OTHER_LINKS = frozenset(
+    {FindingCode.VPN_STATIC_ROUTE_MISSING, FindingCode.DX_PREFIX_NOT_RECEIVED, FindingCode.LINK_SERVES_OTHERS}
+)
+"""What the links to other sites report while a source's own link has no routes."""
 _NO_DENIALS = frozenset({FindingCode.DX_ALLOWED_PREFIX_MISMATCH, FindingCode.TGW_ATTACHMENT_STATE})
 """A site can route to a prefix that is not announced, and an attachment's state can change by itself."""
 
@@ -186,7 +191,7 @@ def _judge_access(pair: PairResult) -> PairResult:
     codes = {finding.code for finding in pair.findings}
     passing = _NO_DENIALS
     if codes & _PASSING_FAULTS:
-        passing |= _PASSING_FAULTS | MISSING_ROUTES | {FindingCode.VPN_STATIC_ROUTE_MISSING}
+        passing |= _PASSING_FAULTS | MISSING_ROUTES | _OF_OTHER_LINKS
     if codes.isdisjoint({*passing, FindingCode.CVPN_USERS_OPAQUE}):
         return pair
     findings = tuple(
@@ -448,6 +453,9 @@ def _summarize_access(
     uncertainty = None
     if not certain_pairs:
         uncertainty = next((finding for finding in pairs[0].findings if finding.decides), None)
+    if uncertainty and uncertainty.steps and not uncertainty.only_shows_details:  # that fix would open the path
+        details = Command("net explain", cluster=SAME_CLUSTER, options={"--client": source.name})
+        uncertainty = replace(uncertainty, fix=details, steps=())
     return AccessFound(
         source=source,
         sure=bool(certain_pairs),

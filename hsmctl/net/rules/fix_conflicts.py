@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.route import RouteChoice, RouteTable, TargetKind
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_gateway import TransitRoute
+from hsmctl.net.rules.transit_gateway import TransitRoute, prefixes_by_attachment
 
 _WAYS_TO_INTERNET = (TargetKind.INTERNET, TargetKind.NAT)
 
@@ -76,23 +76,23 @@ def _taken_vpc_route(snapshot: Snapshot, table: RouteTable, loser: RouteChoice, 
 def _taken_transit_routes(
     snapshot: Snapshot, table_id: str, added: TransitRoute, client_range: Cidr | None
 ) -> Iterator[str]:
-    """Check the routes that a new one takes precedence over.
-
-    A blackhole route may get an exception for the client or the HSMs, unless it singles out a part of the client.
-    """
+    """Check the routes that a new one takes precedence over, and the inspection that it avoids."""
     cidr = added.cidr
+    gateway_id = next(user.gateway_id for user in (snapshot.attachments or {}).values() if user.table_id == table_id)
+    firewall_ids = _firewalls_for_all(snapshot, gateway_id, table_id)
+    if firewall_ids and firewall_ids.isdisjoint(resource_id for _, _, resource_id in added.attachments):
+        yield f"a route for {cidr} in {table_id} would bypass the inspection in {min(firewall_ids)}"
     covering = [
         route for prefix, route in snapshot.transit_tables[table_id].matches(cidr.address) if prefix.covers(cidr)
     ]
     if not covering or covering[0].attachments == added.attachments:
         return
-    gateway_id = next(user.gateway_id for user in (snapshot.attachments or {}).values() if user.table_id == table_id)
     for route in covering:
         for _, _, resource_id in route.attachments:
             if route.attachments != added.attachments and snapshot.inspects(gateway_id, resource_id):
                 yield f"a route for {cidr} in {table_id} would bypass the inspection in {resource_id}"
     loser = covering[0]
-    if loser.state == "blackhole" and client_range and client_range.covers(loser.cidr) and client_range != loser.cidr:
+    if loser.state == "blackhole" and _lifts_quarantine(snapshot, loser.cidr, cidr, client_range):
         yield f"it would lift the blackhole route that {table_id} has for {loser.cidr} alone"
     for _, _, resource_id in loser.attachments:
         if resource_id in snapshot.vpcs:
@@ -101,6 +101,28 @@ def _taken_transit_routes(
             is_used = not _is_summary(snapshot, loser.cidr, cidr)
         if is_used:
             yield f"{resource_id} also uses {cidr}, and would lose its route in {table_id}"
+
+
+def _firewalls_for_all(snapshot: Snapshot, gateway_id: str, table_id: str) -> set[str]:
+    """Return the gateway's inspection VPCs, unless the table is theirs or already has a route around them."""
+    firewalls = [
+        other for other in snapshot.attachments_of(gateway_id) if snapshot.inspects(gateway_id, other.resource_id)
+    ]
+    direct_ids = prefixes_by_attachment(snapshot.transit_tables[table_id]).keys() - {other.id for other in firewalls}
+    if direct_ids or any(firewall.table_id == table_id for firewall in firewalls):
+        return set()
+    return {firewall.resource_id for firewall in firewalls}
+
+
+def _lifts_quarantine(snapshot: Snapshot, blackhole: Cidr, added: Cidr, client_range: Cidr | None) -> bool:
+    """Return whether a new route undoes a blackhole route that singles out a part of the client or of a subnet.
+
+    An exception for exactly the client is allowed.
+    """
+    if client_range and client_range.overlaps(added):
+        return client_range.bits < blackhole.bits
+    subnet_cidrs = (cidr for subnet in snapshot.subnets.values() for cidr in subnet.cidrs)
+    return added != added.address.host and any(cidr.covers(blackhole) and cidr != blackhole for cidr in subnet_cidrs)
 
 
 def _is_summary(snapshot: Snapshot, route: Cidr, cidr: Cidr) -> bool:

@@ -10,7 +10,16 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from hsmctl.net.rules.cidr import Cidr
-from hsmctl.net.rules.finding import FindingCode, FixStep, NetFinding, NetVerdict, PairResult, aws_command
+from hsmctl.net.rules.finding import (
+    Direction,
+    FindingCode,
+    FixStep,
+    HopKind,
+    NetFinding,
+    NetVerdict,
+    PairResult,
+    aws_command,
+)
 from hsmctl.net.rules.fix_conflicts import find_conflicts
 from hsmctl.net.rules.fix_effects import EFFECTS, UNTRIED, FixCall
 from hsmctl.net.rules.snapshot import Snapshot
@@ -27,11 +36,21 @@ _DETAILS = {
     "--transit-gateway-attachment-id": "ec2 describe-transit-gateway-attachments --transit-gateway-attachment-ids",
     "--vpc-peering-connection-id": "ec2 describe-vpc-peering-connections --vpc-peering-connection-ids",
     "--vpn-gateway-id": "ec2 describe-vpn-gateways --vpn-gateway-ids",
+    "--network-interface-id": "ec2 describe-network-interfaces --network-interface-ids",
+    "--vpc-id": "ec2 describe-vpcs --vpc-ids",
+    "--direct-connect-gateway-id": "directconnect describe-direct-connect-gateways --direct-connect-gateway-id",
     "--client-vpn-endpoint-id": "ec2 describe-client-vpn-routes --client-vpn-endpoint-id",
     "--association-id": "directconnect describe-direct-connect-gateway-associations --association-id",
 }
 """By the option that names what a fix would change: the command that shows it instead."""
 _ONLY_ALLOWING = ("authorize-security-group-", "create-network-acl-entry")
+_ROUTING = (
+    "create-route",
+    "replace-route",
+    "enable-vgw-route-propagation",
+    "create-transit-gateway-route",
+    "enable-transit-gateway-route-table-propagation",
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +74,8 @@ class FixTrial:
             return tuple(self.pairs)
         return tuple(
             replace(
-                pair, findings=tuple(_withhold(finding, objections.get(finding.steps, "")) for finding in pair.findings)
+                pair,
+                findings=tuple(withhold_fix(finding, objections.get(finding.steps, "")) for finding in pair.findings),
             )
             for pair in self.pairs
         )
@@ -72,10 +92,13 @@ class FixTrial:
         conflict = next(find_conflicts(self.snapshot, fixed, client_range), "")
         if conflict:
             return conflict
-        if not _has_helped(pair, self.check_again(fixed, pair), finding):
+        after = self.check_again(fixed, pair)
+        if not _has_helped(pair, after, finding):
             return f"{calls[0].verb} would not repair this"
         if calls[0].verb.startswith(_ONLY_ALLOWING):
             return ""
+        if calls[0].verb in _ROUTING and (firewall_id := _bypassed_firewall(after, finding.direction)):
+            return f"{calls[0].verb} would bypass {firewall_id}, which the other direction passes"
         for other in self._open_paths:
             if self.check_again(fixed, other).verdict.rank > other.verdict.rank:
                 return f"{calls[0].verb} would harm the path from {other.client} to {other.hsm}"
@@ -95,12 +118,22 @@ def _has_helped(before: PairResult, after: PairResult, finding: NetFinding) -> b
     return FindingCode.RT_LOOP not in new_codes and not with_this_fix <= set(map(_identity, after.findings))
 
 
+def _bypassed_firewall(pair: PairResult, direction: Direction) -> str:
+    """Return an appliance on the path if this direction is complete and passes none; empty otherwise."""
+    if all(finding.code is not FindingCode.ASYMMETRIC_PATH for finding in pair.findings):
+        return ""
+    paths = (pair.forward, pair.reply)
+    appliances = {path.direction: hop.id for path in paths for hop in path.hops if hop.kind is HopKind.APPLIANCE}
+    return "" if direction in appliances else next(iter(appliances.values()), "")
+
+
 def _identity(finding: NetFinding) -> object:
     return finding.code, finding.sentence, tuple(step.command for step in finding.steps[:1])
 
 
-def _withhold(finding: NetFinding, objection: str) -> NetFinding:
-    if not objection:
+def withhold_fix(finding: NetFinding, objection: str) -> NetFinding:
+    """Return the finding with the objection, if there is one, in place of a fix that changes the network."""
+    if not objection or not finding.steps or finding.only_shows_details:
         return finding
     call = FixCall.parse(finding.steps[0].command, None)
     for option, command in _DETAILS.items():

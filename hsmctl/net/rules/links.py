@@ -237,7 +237,8 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
     no_route = tuple(finding for finding in reply.findings if finding.code in MISSING_ROUTES)
     if not no_route:
         links = [link for link in links if link.serves is not Serves.NO]
-    if any(link.is_down for link in links):
+    has_unchecked_link = any(finding.code is FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE for finding in reply.findings)
+    if has_unchecked_link or any(link.is_down for link in links):
         links = [replace(link, findings=link.findings + no_route) for link in links]
     return SiteLinks(tuple(links), ())
 

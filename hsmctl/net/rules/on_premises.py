@@ -35,9 +35,9 @@ from hsmctl.net.rules.on_premises_link import (
 )
 from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
-from hsmctl.net.rules.served_ranges import Serves, link_serves, propagated_prefixes
+from hsmctl.net.rules.served_ranges import Serves, attachment_prefixes, link_serves, propagated_prefixes
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding
+from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding, silent_attachment_finding
 from hsmctl.net.rules.transit_gateway import (
     SITE_KINDS,
     Attachment,
@@ -57,6 +57,8 @@ _WITHOUT_ROUTES = frozenset(
     }
 )
 """The codes which mean that a link has no route to the client, although it may be up."""
+_UNMODELLED_KINDS = ("connect", "vpn-concentrator")
+"""The types of attachments that lead to sites over links which hsmctl does not check."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,9 +156,16 @@ def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
         SiteGateway(gateway_id, (attachment,))
         for gateway_id in snapshot.transit_gateways_from(vpc_id)
         for attachment in snapshot.attachments_of(gateway_id)
-        if attachment.kind in SITE_KINDS
+        if attachment.kind in SITE_KINDS or (attachment.kind in _UNMODELLED_KINDS and _is_silent(snapshot, attachment))
     ]
     return (*vpn_gateways, *transit_gateways)
+
+
+def _is_silent(snapshot: Snapshot, attachment: Attachment) -> bool:
+    """Return whether an attachment propagates to a route table and yet has no route, as in an outage."""
+    propagations = snapshot.propagations or {}
+    propagates = any(attachment.id in (propagations.get(table_id) or ()) for table_id in snapshot.transit_tables)
+    return propagates and not attachment_prefixes(snapshot, attachment.id)
 
 
 def possible_gateways(
@@ -197,6 +206,8 @@ def check_gateway_links(
     """
     if not gateway.attachments:
         return _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
+    if gateway.attachments[0].kind in _UNMODELLED_KINDS:
+        return SiteLinks((), (silent_attachment_finding(gateway.attachments[0]),))
     links: list[SiteLink] = []
     for attachment in gateway.attachments:
         obstacles = tuple(_check_way_in(snapshot, attachment, hsm)) if with_way_in else ()

@@ -132,7 +132,7 @@ def check_interface_link(
 ) -> SiteLink:
     """Check a virtual interface for packets between the client and the HSM.
 
-    If the routes that it actually exchanges were read, they are checked instead of the association's allowed prefixes.
+    If it is up and the routes that it exchanges were read, they are checked instead of the allowed prefixes.
 
     Args:
         association: The Direct Connect gateway's association; None if the interface ends directly at a virtual private
@@ -145,7 +145,7 @@ def check_interface_link(
     by_configuration: list[NetFinding] = []
     if association is not None:
         by_configuration += check_allowed_prefixes(association, hsm, snapshot.vpc_cidr_at(hsm.vpc_id, hsm.address))
-    if interface.id in snapshot.vif_routes:
+    if interface.id in snapshot.vif_routes and OUTAGES.isdisjoint(finding.code for finding in findings):
         # A missing route takes the fix of the allowed prefixes if they explain it.
         causes = {finding.code: finding for finding in by_configuration}
         for finding in check_routes(interface, snapshot.vif_routes[interface.id], site.address, hsm.address):

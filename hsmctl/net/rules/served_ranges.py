@@ -92,9 +92,12 @@ def _by_own_routes(snapshot: Snapshot, link_id: str, address: Address) -> Serves
         return None
     if interface.peers and all(peer.family != address.family for peer in interface.peers):
         return Serves.NO
+    session_states = {peer.status for peer in interface.peers or () if peer.family == address.family}
+    if interface.is_down or session_states == {"down"}:
+        return Serves.UNKNOWN
     if link_id in snapshot.vif_routes:
         return _by_prefixes(snapshot.vif_routes[link_id].accepted, address)
-    return Serves.UNKNOWN if interface.is_down else None
+    return None
 
 
 def _by_propagated_routes(snapshot: Snapshot, link_id: str, vgw_id: str, address: Address) -> Serves:

@@ -140,6 +140,19 @@ def translated_finding(attachment_id: str, direction: Direction) -> NetFinding:
     return make_finding(FindingCode.TGW_NAT_OPAQUE, direction, sentence, evidence=(attachment_id,), fix=fix)
 
 
+def silent_attachment_finding(attachment: Attachment) -> NetFinding:
+    """Report an attachment without routes, whose links are not checked and may be down."""
+    return make_finding(
+        FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE,
+        Direction.BOTH,
+        f"{attachment.id} brings no routes and may be down: hsmctl does not check the type {attachment.kind}.",
+        evidence=(attachment.id,),
+        fix=aws_command(
+            "ec2", "describe-transit-gateway-attachments", "--transit-gateway-attachment-ids", attachment.id
+        ),
+    )
+
+
 def no_route_finding(
     table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:

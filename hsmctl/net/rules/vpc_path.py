@@ -16,10 +16,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import Direction, HopKind, NetFinding, verdict_of
+from hsmctl.net.rules.finding import OUTAGES, Direction, HopKind, NetFinding, verdict_of
+from hsmctl.net.rules.fix_trial import withhold_fix
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
-from hsmctl.net.rules.on_premises import SiteGateway
+from hsmctl.net.rules.on_premises import SiteGateway, gateways_for_fix
 from hsmctl.net.rules.packet_path import PacketFlow, PacketPath
 from hsmctl.net.rules.peering import check_far_end, check_state, references_across
 from hsmctl.net.rules.route import Route, TargetKind, choose_route, private_target, unread_lists
@@ -93,17 +94,28 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
     """
     if reply.site_gateway:
         return _follow_site_gateway(snapshot, flow, reply.site_gateway)
+    possible = reply.possible_gateways()
     gateways = [
         gateway
-        for gateway, links in reply.possible_gateways().items()
+        for gateway, links in possible.items()
         if links.serves is not Serves.NO or any(attachment.translates for attachment in gateway.attachments)
     ]
     if not gateways:
         return _path_without_gateway(snapshot, flow, reply)
     paths = [_follow_site_gateway(snapshot, flow, gateway) for gateway in gateways]
-    return min(
-        paths, key=lambda path: (verdict_of(path.findings).rank, sum(finding.blocks for finding in path.findings))
-    )
+    best = min(paths, key=_rank_way_in)
+    if best.site_gateway not in gateways_for_fix(possible):
+        for step in best.steps:
+            step.findings = [
+                withhold_fix(finding, "the client may be behind another link") for finding in step.findings
+            ]
+    return best
+
+
+def _rank_way_in(path: PacketPath) -> tuple[int, int, int]:
+    """Rank a request's path, lowest first: a link that is only down is likelier the client's than an isolated one."""
+    obstacles = [finding.code for finding in path.findings if finding.blocks]
+    return sum(code not in OUTAGES for code in obstacles), verdict_of(path.findings).rank, len(obstacles)
 
 
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
