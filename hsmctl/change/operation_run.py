@@ -122,7 +122,7 @@ class OperationRun:
             self._record("step-started", number=number, action=record.step.action, before=before)
             self._confirm_lock(record)
             yield StepStarted(number, record.step)
-            step_results = yield from self._attempt(record, runner, results, checked_at)
+            step_results = yield from self._attempt(record, runner, {**results, **before}, checked_at)
         self._record("step-done", number=record.number, found=dict(step_results))
         yield StepDone(record.number, step_results)
         return step_results
@@ -218,7 +218,7 @@ class OperationRun:
         try:
             self._check(record, results, check_times)
             if runner.before:
-                return runner.before(record.step, results)
+                return runner.before(record.step, {**results, **record.before})
         except HsmctlError as error:
             # Unlike "step-failed", this record means that the step was refused before it started.
             self._record("step-hindered", number=record.number, error=str(error))

@@ -40,7 +40,8 @@ class Runner:
     """Finds out whether an uncertain step has happened: returns its results, or None if it has not. The results that it
     gets include those of `before`. Without `look`, an uncertain change cannot be resumed."""
     before: Callable[[Step, StepResults], StepResults] | None = None
-    """Returns values to store when the step starts, such as the existing ids, so that `look` can decide later."""
+    """Returns values to store when the step starts, such as the existing ids, so that `look` can decide later.
+    `run` gets them among its results, and so does `before` itself at the next attempt."""
     retry: Run | None = None
     """Runs instead of `run` if an earlier attempt may have changed something."""
     late: float = 0.0

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
@@ -45,7 +45,7 @@ from hsmctl.integration.rules.integration import (
 from hsmctl.integration.rules.key_checks import certificate_finding, handshake_finding
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
-from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, RestartInputs
+from hsmctl.integration.rules.steps import STARTED_MEANWHILE, IntegrationAction, IntegrationChange, RestartInputs
 from hsmctl.integration.server_configuration import other_sites, serves_other_sites
 from hsmctl.integration.service_keys import ServiceKeys, open_planned_keys
 from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
@@ -79,7 +79,7 @@ class ServiceHostStep:
     the plan was made."""
     step: Step
 
-    def run(self) -> None:
+    def run(self) -> StepResults:
         """Run the step, and roll back the change if it fails on the host.
 
         A failure on the host is a Conflict, and has one of three results. If the step makes or deletes the backup,
@@ -91,9 +91,12 @@ class ServiceHostStep:
         """
         self._check_host()
         touched_service = self.step.action == IntegrationAction.CHECK_SERVICE
+        started_meanwhile = self.change.started_meanwhile
         try:
             if self.step.action == IntegrationAction.RESTART_SERVICE:
                 self.test()  # after an interruption, the PIN or the configuration may no longer work
+                if not self.change.running:
+                    started_meanwhile = bool(self.host.service(self.change.integration).processes)
                 touched_service = True
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
@@ -103,7 +106,10 @@ class ServiceHostStep:
                 self._restore_token()
                 self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
-            raise OperationFailed(error.what, error.why, self._roll_back(touched_service=touched_service)) from error
+            was_running = self.change.running or started_meanwhile
+            hint = self._roll_back(touched_service=touched_service, was_running=was_running)
+            raise OperationFailed(error.what, error.why, hint) from error
+        return STARTED_MEANWHILE if started_meanwhile else {}
 
     def save(self) -> None:
         """Back up every file that the change can touch, in a private folder on the host."""
@@ -271,7 +277,7 @@ class ServiceHostStep:
         if (after := self.change.after) and after.product in SERVERS:
             required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
-    def _roll_back(self, *, touched_service: bool) -> str:
+    def _roll_back(self, *, touched_service: bool, was_running: bool) -> str:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
         integration = self.change.integration
@@ -280,7 +286,7 @@ class ServiceHostStep:
         try:
             self._restore_token()
             if touched_service:
-                self._run_commands(service_commands(integration, "restart" if change.running else "stop"))
+                self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"
         self._delete_backup(change.before)
@@ -323,8 +329,8 @@ class ServiceHostStep:
     def _restore_token(self) -> None:
         """Put back the certificates that the plan replaced on the token.
 
-        Only SunPKCS11 keeps certificates there. The earlier record is used too, because a step that was interrupted
-        has not reported what it replaced.
+        Only SunPKCS11 keeps certificates there. The earlier record is used too, because the steps of earlier releases
+        have not reported what they replaced.
         """
         before = self.change.before
         after = self.change.after

@@ -277,6 +277,7 @@ class ServiceKeyStep:
     """The keys that the service's crypto user has on the HSM."""
     integration: Integration
     step: Step
+    earlier_results: StepResults
 
     def create(self) -> StepResults:
         """Create the key, unless an interrupted run has already created it."""
@@ -298,10 +299,15 @@ class ServiceKeyStep:
         pem = self._issue_with_ca(self._inputs.ca_key) if self._inputs.ca_key else self._issue_self_signed()
         return {f"{self._key.kind}.crt": pem.decode()}
 
+    def read_replaced(self) -> StepResults:
+        """Return the certificate that `store` will replace, or that an earlier attempt has replaced."""
+        pem = self.hsm.other_certificates(self._key) or self.earlier_results.get(self._replaced_name)
+        return {self._replaced_name: pem} if pem else {}
+
     def store(self) -> StepResults:
         """Store the certificate and its issuers on the token, and return the replaced certificate for a rollback."""
-        replaced = self.hsm.store_certificates(self._key)
-        return {f"replaced-{self._key.kind}.crt": replaced} if replaced else {}
+        self.hsm.store_certificates(self._key)
+        return {name: pem for name, pem in self.earlier_results.items() if name == self._replaced_name}
 
     def _issue_with_ca(self, ca_key: str) -> bytes:
         """Sign the certificate with the CA's key, as the crypto user of the context."""
@@ -338,6 +344,10 @@ class ServiceKeyStep:
     def _key(self) -> ServiceKey:
         label = ServiceKeyInputs.of(self.step.inputs).key
         return next(key for key in self.integration.keys if key.label == label)
+
+    @property
+    def _replaced_name(self) -> str:
+        return f"replaced-{self._key.kind}.crt"
 
     @property
     def _subject(self) -> CertificateSubject:

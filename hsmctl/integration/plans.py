@@ -279,15 +279,22 @@ class IntegrationPlans(Service):
         on_host = replace(on_hsm, run=self._run_host_step, impact=_host_step_impact)
         runners = {**dict.fromkeys(KEY_STEPS, on_hsm), **dict.fromkeys(HOST_STEPS, on_host)}
         runners[IntegrationAction.WRITE_FILES] = replace(on_host, checks=checked_by_step)
+        runners[IntegrationAction.STORE_CERTIFICATE] = replace(
+            on_hsm, before=lambda step, results: self._open_key_step(step, results).read_replaced()
+        )
         return Playbook(runners)
+
+    def _open_key_step(self, step: Step, earlier_results: StepResults) -> ServiceKeyStep:
+        change = IntegrationChange.of(step, earlier_results)
+        service_keys = open_planned_keys(self.connection, change)
+        return ServiceKeyStep(self.connection, service_keys, change.integration, step, earlier_results)
 
     def _run_key_step(self, step: Step, earlier_results: StepResults) -> Wait[StepResults]:
         """Run a step that creates a key or certificate. Runners must be generators, although this one never waits."""
         yield from ()
-        change = IntegrationChange.of(step, earlier_results)
-        service_keys = open_planned_keys(self.connection, change)
+        key_step = self._open_key_step(step, earlier_results)
         try:
-            return KEY_STEPS[step.action](ServiceKeyStep(self.connection, service_keys, change.integration, step))
+            return KEY_STEPS[step.action](key_step)
         except (Conflict, UsageError) as error:
             # Resuming cannot help: the fix needs other options and so a new plan, which reuses the created keys.
             raise OperationFailed(error.what, error.why, error.hint) from error
@@ -297,8 +304,7 @@ class IntegrationPlans(Service):
         yield from ()
         change = IntegrationChange.of(step, earlier_results)
         with self.use(ServiceHosts).open(change.integration.host) as host:
-            ServiceHostStep(self.connection, host, change, step).run()
-        return {}
+            return ServiceHostStep(self.connection, host, change, step).run()
 
 
 def _step_resources(step: Step, earlier_results: StepResults) -> Uses:

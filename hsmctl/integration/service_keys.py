@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import cached_property
 from hashlib import sha256
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import is_id
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError, after_change
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
 from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
@@ -237,8 +237,16 @@ class ServiceKeys:
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
         self._user_connection.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
 
-    def store_certificates(self, key: ServiceKey) -> str:
-        """Store the key's certificate and its issuers on the token; return the replaced certificate as PEM, if any.
+    def other_certificates(self, key: ServiceKey) -> str:
+        """Return the certificates that `store_certificates` would replace by the key's own, as PEM."""
+        own_value = KeyFormats().certificates(key.certificate.encode())[0].template["value"]
+        with self._user_connection.token_opener.open_first(self.replicas, seconds_left()) as (_, token):
+            stored = token.objects.find(_certificate_identity(key.identity.label, key.identity.key_id))
+            values = [token.objects.values(handle).get("value") for handle in stored]
+        return "".join(ssl.DER_cert_to_PEM_cert(value) for value in values if value and value != own_value)
+
+    def store_certificates(self, key: ServiceKey) -> None:
+        """Store the key's certificate and its issuers on the token.
 
         SunPKCS11 needs exactly one certificate with the key's id, and looks for the issuers on the token too.
         """
@@ -247,9 +255,8 @@ class ServiceKeys:
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
                 _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
-            replaced = _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
+            _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
             self._user_connection.use(CertificateNotes).note_stored(replica, token)
-        return replaced
 
     def check_presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Check that the keys are on every HSM.
@@ -308,18 +315,18 @@ def _single_reference(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
     return reported[0].reference
 
 
-def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> str:
-    """Make this the only certificate with its label and id on the token; return the replaced ones as PEM."""
-    identity_attributes: dict[str, bytes | int] = {
-        "class": CLASS_NUMBERS[ObjectClass.CERTIFICATE],
-        "label": label,
-        "id": key_id,
-    }
+def _certificate_identity(label: bytes, key_id: bytes) -> dict[str, bytes | int]:
+    return {"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE], "label": label, "id": key_id}
+
+
+def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> None:
+    """Make this the only certificate with its label and id on the token."""
+    identity_attributes = _certificate_identity(label, key_id)
     stored = token.objects.find(identity_attributes)
     values = [token.objects.values(handle).get("value") for handle in stored]
     if values == [certificate.template["value"]]:
-        return ""
+        return
     for handle in stored:
         token.objects.destroy(handle)
-    token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})
-    return "".join(ssl.DER_cert_to_PEM_cert(value) for value in values if isinstance(value, bytes))
+    with after_change("the previous certificate was deleted") if stored else nullcontext():
+        token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})

@@ -5,10 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.changes import meanwhile
 
+from hsmctl.base.errors import DeviceError
 from hsmctl.integration.rules.host import HostFile
 
 APPLY = "integration apply web --server-name a.test --key tls --self-signed --product nginx"
+JAVA = "--product java --user build --key tls --self-signed"
 PIN = "/etc/hsmctl/integrations/web/pin"
 SQLNET = "/u01/db/network/admin/sqlnet.ora"
 
@@ -19,6 +22,11 @@ def interrupt(world, line: str, connections: int = 2) -> str:
     world.do(line, 3)
     world.host.connections = 100
     return f"operation resume {world.do('operation list -o name').out}"
+
+
+def stored_certificates(world) -> list[bytes]:
+    objects = world.real["alpha"].objects
+    return [objects.values(handle)["value"] for handle in objects.find({"class": 1, "label": b"tls"})]
 
 
 def write_pin_without_restart(world) -> None:
@@ -72,6 +80,23 @@ def test_a_removal_does_not_stop_a_server_that_was_started_since_the_plan(world)
     world.host.state = running
     world.do(resume)
     assert world.host.ran[-1] == "systemctl restart nginx"
+
+
+@pytest.mark.parametrize("failure", ["handshake", "systemctl restart nginx"])
+@pytest.mark.parametrize(("is_started", "verb"), [(True, "restart"), (False, "stop")])
+def test_a_rollback_stops_only_a_server_that_the_change_has_started(world, failure, is_started, verb) -> None:
+    running = world.host.state
+    world.host.state = replace(running, processes=())
+    resume = interrupt(world, APPLY)
+    if is_started:
+        world.host.state = running
+    world.host.refuses = failure
+    world.do(resume, 5)
+    assert world.host.ran[-1] == f"systemctl {verb} nginx"
+
+
+def test_a_server_that_ran_all_along_is_not_said_to_have_been_started(world) -> None:
+    assert "since the plan" not in world.do(APPLY).out
 
 
 def test_a_removal_stops_the_server_that_the_integration_started(world) -> None:
@@ -144,17 +169,42 @@ def test_a_resume_checks_the_client_again(world) -> None:
 
 @pytest.mark.parametrize(("name", "value"), [("refuses", "keytool -list"), ("closed", ("/lib/module.so",))])
 def test_a_failed_setup_puts_back_the_certificate_on_the_token(world, name, value) -> None:
-    def stored():
-        objects = world.real["alpha"].objects
-        return [objects.values(handle)["value"] for handle in objects.find({"class": 1, "label": b"tls"})]
-
-    options = "--product java --user build --key tls --self-signed"
-    world.do(f"integration apply first {options}")
-    certificates = stored()
-    resume = interrupt(world, f"integration apply second {options}")
+    world.do(f"integration apply first {JAVA}")
+    certificates = stored_certificates(world)
+    resume = interrupt(world, f"integration apply second {JAVA}")
     setattr(world.host, name, value)
     world.do(resume, 5)
-    assert stored() == certificates
+    assert stored_certificates(world) == certificates
+
+
+@pytest.mark.parametrize("crashes", [1, 2])
+def test_a_certificate_that_an_interrupted_step_has_replaced_is_put_back(world, crashes) -> None:
+    world.do(f"integration apply first {JAVA}")
+    certificates = stored_certificates(world)
+    line = f"integration apply second {JAVA}"
+    for _ in range(crashes):
+        line = meanwhile.interrupt(world, line, "step-done", 2)
+    world.host.refuses = "keytool -list"
+    world.do(line, 5)
+    assert stored_certificates(world) == certificates
+
+
+def test_a_certificate_that_a_failed_step_has_deleted_is_put_back(world) -> None:
+    world.do(f"integration apply first {JAVA}")
+    certificates = stored_certificates(world)
+    world.do("key selfsign tls --subject CN=second --out second.pem")
+    objects = world.real["alpha"].objects
+    create = objects.create
+
+    def fail_once(_):
+        objects.create = create
+        raise DeviceError("the token refused", ckr="CKR_FUNCTION_FAILED")
+
+    objects.create = fail_once
+    world.do(f"integration apply second {JAVA.replace('--self-signed', '--cert second.pem')}", 6)
+    world.host.refuses = "keytool -list"
+    world.do(f"operation resume {world.do('operation list -o name').out}", 5)
+    assert stored_certificates(world) == certificates
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,9 @@ from hsmctl.integration.rules.integration import (
     parse_record,
 )
 
+STARTED_MEANWHILE: Mapping[str, str] = {"service": "had been started since the plan was made"}
+"""The result of a restart that has found the service running, although it was stopped at the time of the plan."""
+
 
 class IntegrationAction(StrEnum):
     """The steps that change integrations; the journal stores these words."""
@@ -77,6 +80,8 @@ class IntegrationChange:
     removes: bool = False
     running: bool = False
     """Whether the service was running when the plan was made."""
+    started_meanwhile: bool = False
+    """Whether an earlier step has the result `STARTED_MEANWHILE`."""
     password_file: str = ""
     """The file with the password of a crypto user other than hsmctl's configured one; empty to prompt for it."""
     replaced: tuple[ServiceKey, ...] = ()
@@ -95,6 +100,7 @@ class IntegrationChange:
             before=parse_record(inputs.before) if inputs.before else None,
             removes=bool(inputs.removes),
             running=bool(inputs.running),
+            started_meanwhile=STARTED_MEANWHILE.keys() <= earlier_results.keys(),
             password_file=inputs.password_file,
             replaced=tuple(
                 replace(key, certificate=pem)
