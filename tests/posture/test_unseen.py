@@ -102,6 +102,23 @@ def test_no_user_rule_passes_for_an_hsm_that_is_not_connected() -> None:
     assert findings(world, "US-05")[0]["outcome"] == "unknown"
 
 
+@pytest.mark.parametrize(("connected", "is_named"), [(HSMS[1:], True), (HSMS, False)])
+def test_an_hsm_that_is_not_connected_is_not_compared(world, tmp_path, connected, is_named) -> None:
+    world.consoles.cluster.connected = set(connected)
+    assert any("every HSM" in line for line in compare(world, tmp_path)["not_compared"]) is is_named
+
+
+def test_an_hsm_that_is_not_connected_hides_no_change_on_the_others(world, tmp_path) -> None:
+    world.consoles.cluster.connected.remove(HSMS[0])
+    world.consoles.cluster.each(lambda users: users.pop("crypto_user"))
+    assert [change["name"] for change in compare(world, tmp_path)["changes"]] == ["crypto_user"]
+
+
+def test_a_parked_cluster_lacks_no_connection(world, tmp_path) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], hsms=())
+    assert not any("every HSM" in line for line in compare(world, tmp_path)["not_compared"])
+
+
 def test_another_trust_anchor_with_the_same_reference_is_a_change(tmp_path) -> None:
     world = World()
     password = tmp_path / "password"

@@ -169,6 +169,10 @@ def _unread_policies(evidence: ClusterEvidence, scope: str) -> Iterator[UnreadKi
     }
     if why := evidence.failures.get(EvidenceLevel.HOST) or evidence.failures.get(EvidenceLevel.LOGIN):
         yield from (UnreadKind(kind=kind.value, scope=scope, why=why) for kind, read in parts.items() if read is None)
+    if evidence.users and not evidence.reaches_all:
+        # This is no `ObjectKind`, so that what the connected HSMs report is still compared.
+        why = f"{evidence.host} was not seen to be connected to every HSM"
+        yield UnreadKind(kind="users and policies on some HSMs", scope=scope, why=why)
 
 
 def _cluster_objects(cluster: Cluster) -> _RawObjects:
