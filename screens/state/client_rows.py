@@ -257,7 +257,7 @@ class ClientRow(NamedTuple):
 
         5. A connection test has failed, or the network path has a problem: `net explain`.
 
-        6. Any finding is left: the advice of the worst.
+        6. Any finding is left: the advice of the worst, or the step for the unhealthy HSM that causes it.
         """
         if self.error:
             return Fix(says=self.error.hint)
@@ -275,9 +275,13 @@ class ClientRow(NamedTuple):
         if self.failed_probes or self.path_problems:
             explain = Command("net explain", cluster=SAME_CLUSTER, options={"--client": self.name})
             return Fix(command=explain, title="Show the blocked hop")
-        if problems := self.problems:
-            return Fix(says=problems[0][1].fix)
-        return NO_FIX
+        if not self.problems:
+            return NO_FIX
+        worst = self.problems[0][1]
+        for problem in self.known.problems:
+            if set(problem.hsms) & set(worst.unhealthy_hsms):
+                return problem.next_step
+        return Fix(says=worst.fix)
 
     def _client_command_fix(self, verb: str, title: str, cluster: Cluster | None = None) -> Fix:
         """Return a fix that runs `hsmctl client VERB` for this host."""

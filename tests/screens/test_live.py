@@ -178,6 +178,18 @@ async def test_the_open_ui_follows_every_fault(fault, trigger, every_tab, tmp_pa
             assert_f_is_printed(stage, printed)
 
 
+async def test_a_client_that_lacks_an_unhealthy_hsm_offers_the_step_for_that_hsm(tmp_path):
+    printed = status_in_a_shell("node-killed", tmp_path)
+    world = world_with_key()
+    async with open_after_a_pass(world, tmp_path, key="c") as stage:
+        world.clock.sleep(100)
+        inject("node-killed", world, stage.app.session.connection)
+        await trigger_check(stage, "c")
+        await visit(stage, "clients")
+        await stage.sees("connected to 2 of 3")
+        assert_f_is_printed(stage, printed)
+
+
 async def test_an_old_status_leaves_no_tick_on_any_subject(tmp_path):
     """A view that drew a tick without `sign_of` would keep it."""
     world = world_with_key()
