@@ -150,6 +150,12 @@ def test_an_option_never_weakens_a_check(fault, mode, tmp_path):
     assert_none_wrong(wrong, len(LINES))
 
 
+def test_reading_each_hsm_leads_to_the_repair_of_a_missing_key(tmp_path):
+    scene = scene_after(lab_fault("key-missing"), tmp_path, CliMode.INTERACTIVE)
+    ran = scene.hsmctl("sync check --via each-hsm")
+    assert "next: hsmctl sync hold" in ran.out + ran.err
+
+
 def is_open(scene, name):
     problems = unclosed_problems(scene.world.history.memory(CLUSTER).observations)
     return any(problem.finding.name == name and not problem.vanished_in for problem in problems)
