@@ -212,7 +212,7 @@ def import_certificate(
     """Store a certificate in a cluster or token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
 
     Of a chain or a keystore, the certificate of --key is stored, and with --chain its issuers too. A renewed
-    certificate is stored beside the old one.
+    certificate is stored beside the old one, so give it another --label, or rename the old one first.
     """
     if label is None and key is None:
         raise UsageError(
