@@ -53,6 +53,11 @@ from hsmctl.integration.token_environment import redact_token_values, stored_val
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
 
+_STEPS_ON_NEW_FILES = (
+    IntegrationAction.TEST_SERVICE,
+    IntegrationAction.RESTART_SERVICE,
+    IntegrationAction.CHECK_SERVICE,
+)
 _START_SECONDS = 20.0
 _TOMCAT_START_SECONDS = 180.0
 
@@ -89,7 +94,7 @@ class ServiceHostStep:
 
         Also raises Conflict if the host or its record is not the one that was planned for.
         """
-        self._check_host()
+        installed = self._check_host()
         touched_service = self.step.action == IntegrationAction.CHECK_SERVICE
         started_meanwhile = self.change.started_meanwhile
         try:
@@ -98,6 +103,8 @@ class ServiceHostStep:
                 if not self.change.running:
                     started_meanwhile = bool(self.host.service(self.change.integration).processes)
                 touched_service = True
+            if self.step.action in _STEPS_ON_NEW_FILES:
+                self._check_written(installed)
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
             if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
@@ -215,8 +222,8 @@ class ServiceHostStep:
             return False
         return not self.change.running or serves_other_sites(self.host, integration)
 
-    def _check_host(self) -> None:
-        """Raise Conflict if the host lacks this operation's backup, or has a record that the plan does not expect.
+    def _check_host(self) -> Integration | None:
+        """Return the host's record; raise Conflict if the plan does not expect it, or this operation's backup is gone.
 
         A resumed operation can reach another machine of the same name, or find that another operator has changed the
         integration.
@@ -229,9 +236,20 @@ class ServiceHostStep:
             raise Conflict(
                 f"{integration.host} does not have the files that the operation saved", f"no {change.saved}", hint
             )
-        if self._read_installed_record() not in (change.before, change.after):
+        installed = self._read_installed_record()
+        if installed not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
+        return installed
+
+    def _check_written(self, installed: Integration | None) -> None:
+        """Raise Conflict if the host has its earlier record again."""
+        after = self.change.after
+        installed_text = format_record(installed) if installed else ""
+        planned_text = format_record(after) if after else ""
+        if installed_text != planned_text:
+            why = "its files are as before the change, as after a rollback that was interrupted"
+            raise Conflict(f"{self.change.integration} was not changed", why)
 
     def _read_installed_record(self) -> Integration | None:
         """Read the integration's record from the host; return None if there is none.

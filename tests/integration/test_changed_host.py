@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.changes import meanwhile
 
-from hsmctl.base.errors import DeviceError
+from hsmctl.base.errors import DeviceError, Unreachable
 from hsmctl.integration.rules.host import HostFile
 
 APPLY = "integration apply web --server-name a.test --key tls --self-signed --product nginx"
@@ -93,6 +93,38 @@ def test_a_rollback_stops_only_a_server_that_the_change_has_started(world, failu
     world.host.refuses = failure
     world.do(resume, 5)
     assert world.host.ran[-1] == f"systemctl {verb} nginx"
+
+
+@pytest.mark.parametrize(
+    ("line", "failure", "last_command"),
+    [
+        (f"integration apply app {JAVA}", "keytool -list", "keytool -list"),
+        ("integration apply web --server-name b.test --self-signed", "nginx -t", "nginx -t"),
+        ("integration apply web --listen 8443", "systemctl restart nginx", "systemctl restart nginx"),
+        ("integration apply web --listen 8443", "handshake", "systemctl restart nginx"),
+        ("integration remove web", "nginx -t", "nginx -t"),
+        ("integration remove web", "systemctl restart nginx", "systemctl restart nginx"),
+    ],
+)
+def test_a_resume_finishes_an_interrupted_rollback(world, line, failure, last_command) -> None:
+    world.do(APPLY)
+    files = world.host.files
+    earlier_files = dict(files)
+    restore = files.restore
+
+    def restore_and_disconnect(paths, folder):
+        files.restore = restore
+        restore(paths, folder)
+        raise Unreachable("no answer from app1")
+
+    files.restore = restore_and_disconnect
+    world.host.refuses = failure
+    world.do(f"{line} --confirm p1-web", 3)
+    world.host.refuses = ""
+    ran = world.do(f"operation resume {world.do('operation list -o name').out} --confirm p1-web", 5)
+    assert "the previous files were restored" in ran.err
+    assert files == earlier_files
+    assert world.host.ran[-1] == last_command
 
 
 def test_a_server_that_ran_all_along_is_not_said_to_have_been_started(world) -> None:
