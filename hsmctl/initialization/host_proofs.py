@@ -17,7 +17,7 @@ from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import judge_release
@@ -60,6 +60,15 @@ class Proofs:
         """Return a copy in which the failed preconditions are warnings, so that they do not stop the plan."""
         failures = (f"{check.refusal}: {check.why}" for check in self.preconditions if not check.holds)
         return Proofs(warnings=(*failures, *self.warnings))
+
+
+def new_doubts(warnings: Sequence[str], confirmed: Plan) -> tuple[Precondition, ...]:
+    """Return an incomplete check for each warning about the host that the confirmed plan did not have."""
+    return tuple(
+        Precondition(what="the client host can use the cluster", holds=True, unknown=True, why=warning)
+        for warning in warnings
+        if warning not in confirmed.warnings
+    )
 
 
 class HostProofs(Service):

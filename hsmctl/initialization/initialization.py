@@ -54,7 +54,7 @@ from hsmctl.cluster.rules.initialization import (
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, Proofs, new_doubts
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.initialization.rules.up_steps import new_zones
@@ -332,7 +332,8 @@ class Initializations(Service):
 
     def _check_host_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         cluster = self.account.cluster(operation.target)
-        return self._build_plan(cluster, tuple(steps), Proofs(), Submission.of(steps[0].inputs).waived or "").checks
+        plan = self._build_plan(cluster, tuple(steps), Proofs(), Submission.of(steps[0].inputs).waived or "")
+        return (*plan.checks, *new_doubts(plan.warnings, operation.plan))
 
     @property
     def _store(self) -> InitializationStore:

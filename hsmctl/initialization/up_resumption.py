@@ -21,7 +21,7 @@ from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.cluster.rules.takeover import leaves_open_to_takeover
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
-from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs
+from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE, HostProofs, new_doubts
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.rules.up_steps import NOUN, Admission, Ending, UpAction, needs_activation, new_zones
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, change_checks
@@ -155,12 +155,8 @@ class UpResumption(Service):
             SWITCH_CLIENT: switch_reason(operation.plan),
             ALLOW_UNREACHABLE: ending.allow_unreachable or "",
         }
-        new_doubts = (
-            Precondition(what=f"{ending.host} reaches the HSMs", holds=True, unknown=True, why=warning)
-            for warning in cli_and_network_checks.warnings
-            if warning not in operation.plan.warnings
-        )
-        return (*plan.with_waivers(waiver_reasons).preconditions, *new_doubts)
+        doubts = new_doubts(cli_and_network_checks.warnings, operation.plan)
+        return (*plan.with_waivers(waiver_reasons).preconditions, *doubts)
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         """Return whether the signing step's offline CA has issued another certificate than the stored one."""
