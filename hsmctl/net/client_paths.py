@@ -87,7 +87,7 @@ class ClientPathReader(Service):
         except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
             return (), PathToHsm(NetVerdict.UNKNOWN, str(error), has_failed=True)
         # `asked` would select one HSM for an extra result; only the results for all pairs are needed.
-        pairs = explain(replace(load(collection.document), families=families, asked=None)).pairs
+        pairs = explain(replace(load(collection.document), asked=None)).pairs
         # A hole is data that is missing; only that of a failed query has a region. Denials sort last.
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:
@@ -102,9 +102,7 @@ def _families(client: Client) -> tuple[int, ...]:
 
 
 def _pairs_of(pairs: Sequence[PairResult], client: Client, hsm_id: str) -> list[PairResult]:
-    return [
-        pair for pair in pairs if pair.client == client.name and pair.hsm == hsm_id and pair.family in _families(client)
-    ]
+    return [pair for pair in pairs if pair.client == client.name and pair.hsm == hsm_id]
 
 
 def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> PathToHsm:

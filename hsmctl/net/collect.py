@@ -244,10 +244,12 @@ def _client_row(client: Client, families: Sequence[int]) -> dict[str, object]:
     address_or_range = client.address or client.cidr
     if address_or_range:
         row["addr"] = str(address_or_range)
+        if client.name != row["addr"]:  # results are found by the name as it was written
+            row["name"] = client.name
         family: int = address_or_range.family
     else:
         row["id"] = client.name
-        family = families[0]
+        family = min(families)
     if client.vpc_id:
         row["vpc"] = client.vpc_id
     if client.platform:

@@ -194,7 +194,7 @@ def _read_client(row: Row, platform: str) -> Client:
         name = row.need("id")
     return Client(
         kind=ClientKind(kind),
-        name=name,
+        name=row.text("name") or name,
         address=address,
         cidr=cidr,
         vpc_id=row.text("vpc"),

@@ -37,14 +37,16 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
     """Return the links of each client by its id or address; `pairs` is the analysis of the inquiry.
 
     A link that leads to several HSMs is listed once, by its `name`: its AWS id, and for a VPN tunnel also its outside
-    address. If it is unusable for any HSM, because it is down or lacks a route, that version is kept.
+    address. If it is unusable for any HSM, because it is down or lacks a route, that version is kept, preferably one
+    from which nothing takes over.
     """
     links_by_client = {}
     for client in inquiry.clients:
         client_pairs = [pair for pair in pairs if pair.client == client.name]
         links_by_name: dict[str, Link] = {}
         for link in (*peering_links(inquiry.snapshot, client_pairs), *_site_links(inquiry, client)):
-            if link.name not in links_by_name or link.is_unusable:  # a link is unusable if it is so for any HSM
+            kept = links_by_name.setdefault(link.name, link)
+            if link.is_unusable and (kept.takes_over or not kept.is_unusable):
                 links_by_name[link.name] = link
         links_by_client[client.name] = tuple(links_by_name.values())
     return links_by_client

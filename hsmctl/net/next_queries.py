@@ -157,14 +157,15 @@ class _Round:
         for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
                 client_end = locate_client(self._snapshot, client_part, family, hsm).endpoint
+                is_taken = client_end is None or client_end.subnet is not None
+                if is_taken and self._ends.members and client.cidr and client_part.address:  # a site may have it too
+                    self._follow_subnet(hsm.subnet, Endpoint(name=client.name, address=client_part.address))
                 if client_end is None:
                     self._search_client(hsm, client)
                 elif client_end.interface is None and self._query_address_subnet(client):
                     continue
                 elif client_end.subnet is not None:
                     self._follow_both_ways(client_end, hsm)
-                    if self._ends.members and client.cidr:  # a site may have the same addresses
-                        self._follow_subnet(hsm.subnet, Endpoint(name=client.name, address=client_end.address))
                     self._query_client_group_members(client, client_end, hsm)
                 elif client_end.vpc_id:
                     self._query_hidden_vpc(client_end, hsm)

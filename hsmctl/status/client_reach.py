@@ -39,7 +39,7 @@ def read_client_reach(connection: Connection, cluster: Cluster) -> ClientReach:
     endpoints = Endpoints(cluster=present_cluster, clients=clients, families=families_of(clients))
     inquiry = load(connection.use(NetCollector).collect(endpoints).document)
     # `asked` would select one HSM; None has all of them checked.
-    pairs = explain(replace(inquiry, families=endpoints.families, asked=None)).pairs
+    pairs = explain(replace(inquiry, asked=None)).pairs
     return reach_by_paths(connection, present_cluster, entries, pairs, client_links(inquiry, pairs))
 
 
@@ -74,12 +74,11 @@ def reach_by_paths(
     """
     expected = connection.use(ExpectedClients)
     clients = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
-    families = families_of(clients.values())
     worst_pairs = {}
     reached_counts = {}
     blocked_hsms = {}
     for name, client in clients.items():
-        client_pairs = [pair for pair in pairs if pair.client == client.name and pair.family in families]
+        client_pairs = [pair for pair in pairs if pair.client == client.name]
         worst_pairs[name] = min(client_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
         reached_counts[name] = len(cluster.hsms) - len(_hsms_with(client_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
         blocked_hsms[name] = _hsms_with(client_pairs, NetVerdict.BLOCKED)

@@ -52,7 +52,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
 
     The clients are the cluster's configured ones that have a `source` (an AWS id or address), and `extra_clients`.
     Without clients or HSMs, the result is empty. Otherwise a snapshot of the network between them is collected, and
-    `explain` judges each *pair* of a client and an HSM, for each IP version (`families`) that the clients use.
+    `explain` judges each *pair* of a client and an HSM, in the client's IP version.
 
     A configured client that the cluster's security group blocks gets advice: a caution, and the hsmctl command that
     allows the client. A read-only context could not run that command, so only the caution is kept.
@@ -70,7 +70,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     families = families_of(clients)
     collection = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
     # Parse the snapshot into the input of `explain`. With `asked=None`, no HSM is singled out.
-    inquiry = replace(load(collection.document), families=families, asked=None)
+    inquiry = replace(load(collection.document), asked=None)
     pairs = explain(inquiry).pairs
     links = client_links(inquiry, pairs)
     blocked_by_group = {pair.client for pair in pairs if lacks_admission(pair)}

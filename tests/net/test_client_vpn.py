@@ -125,3 +125,53 @@ async def test_the_network_screen_shows_the_endpoint():
     async with staged(world_of(document).hsmctl(context), (120, 40)) as stage:
         await stage.press("n")
         await stage.sees_line("Client VPN", "cvpn-1", "not authorized")
+
+
+INSIDE_SITE = "192.168.48.0/22"
+
+
+def beside_a_site(name="vpn", users=INSIDE_SITE):
+    document = add_client_vpn(scenario(name))
+    row(document, "ClientVpnEndpoints", "cvpn-1")["ClientCidrBlock"] = users
+    return document
+
+
+@pytest.mark.parametrize(("name", "verb"), [("vpn", "links"), ("transit-vpn", "explain")])
+@pytest.mark.parametrize(
+    ("client", "users", "verdict"),
+    [
+        (SITE, INSIDE_SITE, "reachable"),
+        ("192.168.50.7", INSIDE_SITE, "unknown"),
+        (SITE, SITE, "unknown"),
+        (INSIDE_SITE, INSIDE_SITE, "blocked"),
+        ("192.168.50.7@vpc-h", INSIDE_SITE, "blocked"),
+    ],
+)
+def test_a_closed_endpoint_does_not_block_a_site_with_the_same_addresses(name, verb, client, users, verdict):
+    document = beside_a_site(name, users)
+    rules(document).clear()
+    assert data_of(document, verb, client)["verdict"] == verdict
+
+
+def test_a_summary_route_to_a_site_leaves_the_users_to_their_endpoint():
+    document = beside_a_site(users=USERS)
+    row(document, "RouteTables", "rtb-h")["Routes"][-1]["DestinationCidrBlock"] = "10.0.0.0/8"
+    assert data_of(document, "explain", "10.200.0.7")["verdict"] == "reachable"
+
+
+def test_the_route_to_an_endpoint_at_a_transit_gateway_is_not_that_of_a_site():
+    assert data_of(scenario("transit-client-vpn"), "explain", "10.200.0.7")["verdict"] == "reachable"
+
+
+def test_a_site_with_the_range_of_an_endpoint_is_a_source_of_its_own():
+    assert data_of(beside_a_site("transit-vpn", SITE), "exposure", "eni-app", "sg-v")["verdict"] == "exposed"
+
+
+def test_a_wider_range_includes_the_users_at_a_transit_gateway():
+    document = scenario("transit-client-vpn") | {"client": {"kind": "cidr", "addr": "10.200.0.0/21"}}
+    routes(document)[-1] = transit_route("10.0.0.0/8", row(document, "TransitGatewayAttachments", "att-x"))
+    assert FindingCode.TGW_ROUTE_WRONG_ATTACHMENT in deciding(ask(document))
+
+
+def test_the_range_of_a_site_does_not_register_the_users_of_an_endpoint():
+    assert data_of(beside_a_site(), "exposure", "eni-app", SITE)["verdict"] == "exposed"

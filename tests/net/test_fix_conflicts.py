@@ -180,3 +180,22 @@ def test_replies_are_not_routed_around_the_firewall_that_requests_pass():
         table("rtb-fw", own_vpc, ["sn-fw"], to_client, main=False),
     ]
     assert "would bypass vpce-1" in objection(document)
+
+
+@pytest.mark.parametrize(("blackhole", "is_withheld"), [("172.16.0.0/12", True), ("172.20.0.0/16", False)])
+def test_propagation_does_not_override_the_blackhole_route_of_another_range(blackhole, is_withheld):
+    document = scenario("transit-vpn")
+    snapshot = document["snapshot"]
+    to_site = routes(document).pop()
+    snapshot["TgwPropagations"]["tgw-rtb-1"].remove("att-x")
+    snapshot["TgwRoutes"]["tgw-rtb-2"] = [to_site, to_site | {"DestinationCidrBlock": "172.20.0.0/16"}]
+    routes(document).append(transit_route(blackhole, None))
+    assert ask(document).primary.only_shows_details is is_withheld
+
+
+def test_a_lost_route_to_an_inspection_vpc_that_is_the_destination_is_restored():
+    document = scenario("transit")
+    row(document, "TransitGatewayVpcAttachments", "att-h")["Options"]["ApplianceModeSupport"] = "enable"
+    row(document, "TransitGatewayAttachments", "att-c")["Association"]["TransitGatewayRouteTableId"] = "tgw-rtb-2"
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-2"] = []
+    assert "enable-transit-gateway-route-table-propagation" in ask(document).primary.fix

@@ -273,3 +273,49 @@ def test_a_partner_does_not_close_a_source_whose_vpn_has_lost_its_routes():
 def test_exposure_does_not_advise_opening_the_path_of_an_unregistered_source():
     (source,) = data_of(scenario("dx-narrow-prefix"), "exposure", "eni-app")["sources"]
     assert source["why"]["fix"] == f"hsmctl net explain --client {SITE}"
+
+
+def test_a_default_route_to_connect_leaves_an_isolated_vpc_closed():
+    document = isolate(add_vpc(scenario("transit-connect")), "att-n")
+    routes(document)[-1] = routes(document)[1] | {"DestinationCidrBlock": ANYWHERE}
+    assert "sn-n" not in [source["place"] for source in data_of(document, "exposure", "eni-app", SITE)["sources"]]
+
+
+def with_dead_direct_connect(document):
+    document["snapshot"]["VpnGateways"] = scenario("vpn")["snapshot"]["VpnGateways"]
+    connect(document, "private", "vgw-1", "10.0.0.0/16")
+    row(document, "VirtualInterfaces", "dxvif-1")["virtualInterfaceState"] = "down"
+    return document
+
+
+def test_replies_that_fall_to_a_transit_gateway_in_an_outage_are_not_sent_to_its_vpn():
+    document = with_dead_direct_connect(with_silent_vpn(scenario("transit"))) | {"client": {"kind": "ip", "addr": HOST}}
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(ANYWHERE, "tgw-1"))
+    pair = asked(admit(document, SITE))
+    assert all(cause.only_shows_details for cause in pair.causes)
+    assert FindingCode.DX_VIF_DOWN in deciding(pair)
+    assert data_of(document, "links", HOST)["verdict"] == "blocked"
+
+
+def test_an_outage_elsewhere_does_not_concern_a_site_whose_link_is_known():
+    document = isolate(with_dead_direct_connect(scenario("transit-vpn")), "att-h")
+    assert list(links(document)) == ["vpn-1"]
+
+
+def test_a_link_elsewhere_does_not_hide_the_outage_on_the_way():
+    document = scenario("transit-dx-down")
+    other = add_partner(scenario("same-vpc"))["snapshot"]
+    other["VpnConnections"][0]["Routes"] = [{"DestinationCidrBlock": SITE}]
+    for section in ("VpnGateways", "VpnConnections"):
+        document["snapshot"][section] += other[section]
+    assert FindingCode.DX_BGP_DOWN in deciding(asked(document))
+
+
+@pytest.mark.parametrize("half", ["192.168.0.0/17", "192.168.128.0/17"])
+def test_a_backup_for_half_of_a_range_leaves_the_other_half_without_a_link(half):
+    document = with_dead_direct_connect(scenario("vpn"))
+    backup = row(document, "VpnConnections", "vpn-1")
+    backup["Options"]["StaticRoutesOnly"] = True
+    backup["Routes"] = [{"DestinationCidrBlock": half}]
+    row(document, "RouteTables", "rtb-h")["Routes"][-1]["DestinationCidrBlock"] = half
+    assert data_of(document, "links", SITE)["verdict"] == "blocked"

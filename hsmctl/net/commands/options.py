@@ -246,7 +246,7 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
     # A collected snapshot always selects an HSM (`asked`); that counts only if --hsm named it.
     selected_hsm = inquiry.asked if net_options.hsm else None
     return LoadedInquiry(
-        inquiry=replace(inquiry, families=ends.families, asked=selected_hsm),
+        inquiry=replace(inquiry, asked=selected_hsm),
         names=names,
         region=cluster.region,
         warnings=tuple(warnings),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.cidr import Address, Cidr, collapse
 from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, Endpoint
 from hsmctl.net.rules.route import RouteChoice, TargetKind, choose_route
@@ -39,6 +39,8 @@ def client_vpns_at(snapshot: Snapshot, client: Client, address: Address, hsm: En
     vpns = [
         vpn for vpn in snapshot.client_vpns.values() if vpn.cidr and vpn.cidr.holds(address) and vpn.state != "deleted"
     ]
+    if vpns and client.cidr and not has_only_users(snapshot, client.cidr):
+        vpns = [vpn for vpn in vpns if vpn.gateway_id]
     if hsm is None or not vpns:
         return []
     in_vpc = [vpn for vpn in vpns if vpn.vpc_id == (client.vpc_id or hsm.vpc_id)]
@@ -49,6 +51,27 @@ def client_vpns_at(snapshot: Snapshot, client: Client, address: Address, hsm: En
     if choice is None or choice.route.kind in (TargetKind.INTERNET, TargetKind.NAT):
         places.add("")
     return [vpn for vpn in vpns if (vpn.gateway_id or vpn.vpc_id) in places]
+
+
+def has_only_users(snapshot: Snapshot, cidr: Cidr) -> bool:
+    """Return whether all of a range belongs to Client VPN endpoints.
+
+    A wider range names another network. An endpoint in a VPC hides its users' addresses, so both can use them.
+    """
+    return any(users.covers(cidr) for users in collapse(vpn.cidr for vpn in snapshot.client_vpns.values() if vpn.cidr))
+
+
+def may_be_at_site(snapshot: Snapshot, vpn: ClientVpn, client: Client, address: Address, hsm: Endpoint) -> bool:
+    """Return whether an address in an endpoint's range may as well be meant as that of a site.
+
+    A summary route that includes the HSM does not show that a site has it.
+    """
+    if vpn.gateway_id or client.vpc_id:
+        return False
+    prefixes = [prefix for prefix in _site_prefixes(snapshot, address, hsm) if not prefix.holds(hsm.address)]
+    if client.cidr == vpn.cidr:
+        return client.cidr in prefixes
+    return bool(prefixes)
 
 
 def _reply_route(snapshot: Snapshot, address: Address, hsm: Endpoint) -> RouteChoice | None:
@@ -62,13 +85,20 @@ def _is_routed_to_site(snapshot: Snapshot, vpc_id: str, address: Address, hsm: E
     A VPC with a way of its own to the HSM may be what that route is for.
     """
     cidr = snapshot.vpc_cidr_at(vpc_id, address)
-    choice = _reply_route(snapshot, address, hsm)
-    if cidr is None or choice is None:
+    if cidr is None:
         return False
     ways = (choose_route(table, hsm.address) for table in snapshot.tables.values() if table.vpc_id == vpc_id)
     if any(way and way.route.kind not in (TargetKind.INTERNET, TargetKind.NAT) for way in ways):
         return False
+    return any(map(cidr.covers, _site_prefixes(snapshot, address, hsm)))
+
+
+def _site_prefixes(snapshot: Snapshot, address: Address, hsm: Endpoint) -> list[Cidr]:
+    """Return the prefixes of the routes that lead the address out of AWS."""
+    choice = _reply_route(snapshot, address, hsm)
+    if choice is None:
+        return []
     if choice.route.kind is TargetKind.VPN_GATEWAY:
-        return cidr.covers(choice.cidr)
+        return [choice.cidr]
     routes = [route for table in snapshot.transit_tables.values() for _, route in table.matches(address)]
-    return any(kind in SITE_KINDS and cidr.covers(route.cidr) for route in routes for _, kind, _ in route.attachments)
+    return [route.cidr for route in routes for _, kind, _ in route.attachments if kind in SITE_KINDS]

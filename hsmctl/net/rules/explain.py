@@ -142,7 +142,7 @@ class _PairCheck:
             if members and part.family == self._query.family:
                 results |= self._check_members(members)
             else:
-                stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), cidr=None, address=part.address)
+                stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), address=part.address)
                 results[part] = self.check_host(stand_in)
         return self._merge_results(results)
 

@@ -17,6 +17,7 @@ from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.net.rules.address_places import has_only_users
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.explain import PathQuery, explain
@@ -39,6 +40,7 @@ from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.packet_path import PacketFlow
 from hsmctl.net.rules.security_group import Permission, SecurityGroup
 from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.transit_findings import is_about_silent_attachment
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 
 _NEW_INTERFACE = "eni-of-anybody"
@@ -50,7 +52,7 @@ _GROUP_OF_NEW_INTERFACE = SecurityGroup(
 )
 
 
-_PASSING_FAULTS = OUTAGES | {FindingCode.VPN_NO_ACCEPTED_ROUTES, FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE}
+_PASSING_FAULTS = OUTAGES | {FindingCode.VPN_NO_ACCEPTED_ROUTES}
 """The faults of a link that can end by themselves, and bring its routes back."""
 _OF_OTHER_LINKS = frozenset(
     {FindingCode.VPN_STATIC_ROUTE_MISSING, FindingCode.DX_PREFIX_NOT_RECEIVED, FindingCode.LINK_SERVES_OTHERS}
@@ -190,7 +192,7 @@ def _judge_access(pair: PairResult) -> PairResult:
     """Return the result as exposure judges it: an outage closes nothing, and some users of a Client VPN are enough."""
     codes = {finding.code for finding in pair.findings}
     passing = _NO_DENIALS
-    if codes & _PASSING_FAULTS:
+    if codes & _PASSING_FAULTS or any(map(is_about_silent_attachment, pair.findings)):
         passing |= _PASSING_FAULTS | MISSING_ROUTES | _OF_OTHER_LINKS
     if codes.isdisjoint({*passing, FindingCode.CVPN_USERS_OPAQUE}):
         return pair
@@ -248,7 +250,8 @@ def _check_client_vpns(
         present_interfaces = list(filter(vpn.owns, (snapshot.interfaces or {}).values()))
         if vpn.cidr is None or all(map(registered.includes_interface, present_interfaces or interfaces)):
             continue
-        if any(client.cidr and client.cidr.covers(vpn.cidr) for client in registered.clients):
+        ranges = (client.cidr for client in registered.clients if client.cidr)
+        if any(cidr.covers(vpn.cidr) and has_only_users(snapshot, cidr) for cidr in ranges):
             continue
         by_address = any(interface.address_in(cidr) for interface in interfaces for cidr in allowed.cidrs)
         if by_address or not allowed.member_ids.isdisjoint(vpn.group_ids):

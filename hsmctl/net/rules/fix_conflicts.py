@@ -24,8 +24,7 @@ def find_conflicts(before: Snapshot, after: Snapshot, client_range: Cidr | None)
     for table_id, transit_table in before.transit_tables.items():
         if after.transit_tables[table_id] is not transit_table:
             added = set(after.transit_tables[table_id].values()) - set(transit_table.values())
-            for route in sorted(added, key=lambda route: route.cidr):
-                yield from _taken_transit_routes(before, table_id, route, client_range)
+            yield from _taken_transit_routes(before, table_id, added, client_range)
     yield from _overlapping_prefixes(before, after)
 
 
@@ -74,14 +73,21 @@ def _taken_vpc_route(snapshot: Snapshot, table: RouteTable, loser: RouteChoice, 
 
 
 def _taken_transit_routes(
-    snapshot: Snapshot, table_id: str, added: TransitRoute, client_range: Cidr | None
+    snapshot: Snapshot, table_id: str, added: set[TransitRoute], client_range: Cidr | None
 ) -> Iterator[str]:
-    """Check the routes that a new one takes precedence over, and the inspection that it avoids."""
-    cidr = added.cidr
+    """Check the routes that new ones take precedence over, and the inspection that they avoid."""
     gateway_id = next(user.gateway_id for user in (snapshot.attachments or {}).values() if user.table_id == table_id)
     firewall_ids = _firewalls_for_all(snapshot, gateway_id, table_id)
-    if firewall_ids and firewall_ids.isdisjoint(resource_id for _, _, resource_id in added.attachments):
-        yield f"a route for {cidr} in {table_id} would bypass the inspection in {min(firewall_ids)}"
+    for route in sorted(added, key=lambda route: route.cidr):
+        if firewall_ids and firewall_ids.isdisjoint(resource_id for _, _, resource_id in route.attachments):
+            yield f"a route for {route.cidr} in {table_id} would bypass the inspection in {min(firewall_ids)}"
+        yield from _taken_transit_route(snapshot, gateway_id, table_id, route, client_range)
+
+
+def _taken_transit_route(
+    snapshot: Snapshot, gateway_id: str, table_id: str, added: TransitRoute, client_range: Cidr | None
+) -> Iterator[str]:
+    cidr = added.cidr
     covering = [
         route for prefix, route in snapshot.transit_tables[table_id].matches(cidr.address) if prefix.covers(cidr)
     ]
@@ -92,8 +98,8 @@ def _taken_transit_routes(
             if route.attachments != added.attachments and snapshot.inspects(gateway_id, resource_id):
                 yield f"a route for {cidr} in {table_id} would bypass the inspection in {resource_id}"
     loser = covering[0]
-    if loser.state == "blackhole" and _lifts_quarantine(snapshot, loser.cidr, cidr, client_range):
-        yield f"it would lift the blackhole route that {table_id} has for {loser.cidr} alone"
+    if loser.state == "blackhole" and _lifts_quarantine(snapshot, loser.cidr, added, client_range):
+        yield f"it would lift the blackhole route that {table_id} has for {loser.cidr}"
     for _, _, resource_id in loser.attachments:
         if resource_id in snapshot.vpcs:
             is_used = any(map(cidr.overlaps, snapshot.vpcs[resource_id].cidrs))
@@ -114,13 +120,16 @@ def _firewalls_for_all(snapshot: Snapshot, gateway_id: str, table_id: str) -> se
     return {firewall.resource_id for firewall in firewalls}
 
 
-def _lifts_quarantine(snapshot: Snapshot, blackhole: Cidr, added: Cidr, client_range: Cidr | None) -> bool:
+def _lifts_quarantine(snapshot: Snapshot, blackhole: Cidr, route: TransitRoute, client_range: Cidr | None) -> bool:
     """Return whether a new route undoes a blackhole route that singles out a part of the client or of a subnet.
 
-    An exception for exactly the client is allowed.
+    An exception for exactly the client is allowed, but none for the other ranges that propagation brings along.
     """
+    added = route.cidr
     if client_range and client_range.overlaps(added):
         return client_range.bits < blackhole.bits
+    if route.kind == "propagated":
+        return added != blackhole  # of equal prefixes, the static route wins
     subnet_cidrs = (cidr for subnet in snapshot.subnets.values() for cidr in subnet.cidrs)
     return added != added.address.host and any(cidr.covers(blackhole) and cidr != blackhole for cidr in subnet_cidrs)
 

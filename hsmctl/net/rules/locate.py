@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.net.rules.address_places import client_vpns_at, nearest_vpcs
+from hsmctl.net.rules.address_places import client_vpns_at, may_be_at_site, nearest_vpcs
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
@@ -139,6 +139,8 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         places = vpc_ids or {vpn.vpc_id for vpn in vpns} or set(map(snapshot.vpc_of, interfaces))
         return Located(None, (_ambiguous_address_finding(client, address, places),))
     if vpns and not hidden_vpc:
+        if hsm and may_be_at_site(snapshot, vpns[0], client, address, hsm):
+            return Located(None, (_user_or_site_finding(vpns[0], address),))
         return Located(Endpoint(name=client.name, address=address, client_vpn=vpns[0].id))
     if client.vpc_id and not hidden_vpc:
         return Located(None, (_client_not_found_finding(client),))
@@ -149,6 +151,15 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
 def _ambiguous_address_finding(client: Client, address: Address, vpc_ids: set[str]) -> NetFinding:
     sentence = f"several networks have {address} ({', '.join(sorted(vpc_ids))}): name the client as ADDRESS@VPC."
     return replace(_client_not_found_finding(client), sentence=sentence)
+
+
+def _user_or_site_finding(vpn: ClientVpn, address: Address) -> NetFinding:
+    sentence = (
+        f"both {vpn.id} and an on-premises network have {address}. Name a VPN user as {address}@{vpn.vpc_id}, and"
+        f" the network by a range that is wider than {vpn.cidr}."
+    )
+    fix = Command("net probe", cluster=SAME_CLUSTER)
+    return make_finding(FindingCode.LINK_ROUTES_OPAQUE, Direction.BOTH, sentence, evidence=(vpn.id,), fix=fix)
 
 
 def locate_client_vpn(snapshot: Snapshot, vpn: ClientVpn, subnet_id: str) -> Located:

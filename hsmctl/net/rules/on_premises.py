@@ -176,14 +176,17 @@ def possible_gateways(
     If none does, all are returned, and their links' findings say that they serve other networks.
 
     Args:
-        last_gateway_id: The transit gateway at which the reply was lost. Its own attachments are preferred.
+        last_gateway_id: The transit gateway at which the reply was lost. Its own attachments are preferred if one of
+            them serves the address or has failed. Otherwise an outage elsewhere may have led the reply there.
     """
     checked = {
         gateway: check_gateway_links(snapshot, gateway, site, hsm) for gateway in site_gateways(snapshot, hsm.vpc_id)
     }
     possible = {gateway: links for gateway, links in checked.items() if links.serves is not Serves.NO}
     on_the_way = {gateway: links for gateway, links in possible.items() if gateway.gateway_id == last_gateway_id}
-    return on_the_way or possible or checked
+    if any(links.serves is Serves.YES or not links.usable for links in on_the_way.values()):
+        return on_the_way
+    return possible or checked
 
 
 def gateways_for_fix(possible: Mapping[SiteGateway, SiteLinks]) -> list[SiteGateway]:

@@ -153,6 +153,11 @@ def silent_attachment_finding(attachment: Attachment) -> NetFinding:
     )
 
 
+def is_about_silent_attachment(finding: NetFinding) -> bool:
+    """Tell a `silent_attachment_finding` from that about a route to such an attachment, which has one direction."""
+    return finding.code is FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE and finding.direction is Direction.BOTH
+
+
 def no_route_finding(
     table_id: str, destination: Address, new_routes: list[FixStep], direction: Direction
 ) -> NetFinding:
