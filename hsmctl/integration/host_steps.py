@@ -20,7 +20,7 @@ from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.records import check_no_clash, note_certificates, read_records
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
-from hsmctl.integration.rules.file_parts import edits_to_preserve, file_changes
+from hsmctl.integration.rules.file_parts import OwnFile, edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
     NO_FILE_REPLACED,
     foreign_files,
@@ -53,11 +53,6 @@ from hsmctl.integration.token_environment import redact_token_values, stored_val
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
 
-_STEPS_ON_NEW_FILES = (
-    IntegrationAction.TEST_SERVICE,
-    IntegrationAction.RESTART_SERVICE,
-    IntegrationAction.CHECK_SERVICE,
-)
 _START_SECONDS = 20.0
 _TOMCAT_START_SECONDS = 180.0
 
@@ -94,7 +89,7 @@ class ServiceHostStep:
 
         Also raises Conflict if the host or its record is not the one that was planned for.
         """
-        installed = self._check_host()
+        is_rolling_back = self._check_host()
         touched_service = self.step.action == IntegrationAction.CHECK_SERVICE
         started_meanwhile = self.change.started_meanwhile
         try:
@@ -103,13 +98,13 @@ class ServiceHostStep:
                 if not self.change.running:
                     started_meanwhile = bool(self.host.service(self.change.integration).processes)
                 touched_service = True
-            if self.step.action in _STEPS_ON_NEW_FILES:
-                self._check_written(installed)
+            if is_rolling_back:
+                self._fail_again()
             HOST_STEPS[self.step.action](self)
         except Conflict as error:
             if self.step.action in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED):
                 raise
-            if not self._may_have_written():
+            if not is_rolling_back and not self._may_have_written():
                 self._restore_token()
                 self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
@@ -222,8 +217,17 @@ class ServiceHostStep:
             return False
         return not self.change.running or serves_other_sites(self.host, integration)
 
-    def _check_host(self) -> Integration | None:
-        """Return the host's record; raise Conflict if the plan does not expect it, or this operation's backup is gone.
+    def _fail_again(self) -> None:
+        """Raise Conflict, so that a resume finishes the rollback instead of testing the restored files."""
+        raise Conflict(f"{self.change.integration} was not changed", "a step failed before the interruption")
+
+    @property
+    def _rollback_marker(self) -> str:
+        """A file in the backup that exists once a rollback has begun. It holds the new PIN, which a restore deletes."""
+        return f"{self.change.saved}/rollback"
+
+    def _check_host(self) -> bool:
+        """Return whether a rollback has begun; raise Conflict if the backup is gone, or the record is unexpected.
 
         A resumed operation can reach another machine of the same name, or find that another operator has changed the
         integration.
@@ -231,25 +235,16 @@ class ServiceHostStep:
         change = self.change
         integration = self.change.integration
         needs_backup = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
-        if needs_backup and not self.host.files.read([change.saved]):
+        backup = self.host.files.read([change.saved, self._rollback_marker]) if needs_backup else {}
+        if needs_backup and not backup:
             hint = "resume the operation with the context that started it, or abandon it"
             raise Conflict(
                 f"{integration.host} does not have the files that the operation saved", f"no {change.saved}", hint
             )
-        installed = self._read_installed_record()
-        if installed not in (change.before, change.after):
+        if self._read_installed_record() not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
-        return installed
-
-    def _check_written(self, installed: Integration | None) -> None:
-        """Raise Conflict if the host has its earlier record again."""
-        after = self.change.after
-        installed_text = format_record(installed) if installed else ""
-        planned_text = format_record(after) if after else ""
-        if installed_text != planned_text:
-            why = "its files are as before the change, as after a rollback that was interrupted"
-            raise Conflict(f"{self.change.integration} was not changed", why)
+        return self._rollback_marker in backup
 
     def _read_installed_record(self) -> Integration | None:
         """Read the integration's record from the host; return None if there is none.
@@ -323,8 +318,12 @@ class ServiceHostStep:
         before = self.change.before
         integration = self.change.integration
         files = self.host.files
-        host_files = files.read(self.change.paths)
-        pin = host_files.get(integration.path("pin"))
+        marker = self._rollback_marker
+        host_files = files.read([*self.change.paths, marker])
+        pin_file = host_files.get(marker) or host_files.get(integration.path("pin"))
+        pin = pin_file.content if pin_file else ""
+        with suppress(Conflict):  # a full disk must not prevent the rollback
+            files.write({marker: OwnFile(path=marker, topic="PIN", content=pin, mode=0o600)})
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
         # The paths must keep the positions that they had in `save`; an empty one is skipped.
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)
@@ -341,7 +340,7 @@ class ServiceHostStep:
             values = {**before.variables, **stored_values(self.host, before)}
             # The parts that differ with and without the PIN are those that contain it.
             parts_without_pin = parts_of(before, values=values)
-            parts_with_pin = [part for part in parts_of(before, pin.content, values) if part not in parts_without_pin]
+            parts_with_pin = [part for part in parts_of(before, pin, values) if part not in parts_without_pin]
             files.write(file_changes(integration.name, (), parts_with_pin, files.read(self.change.paths)))
 
     def _restore_token(self) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.changes import meanwhile
 
-from hsmctl.base.errors import DeviceError, Unreachable
+from hsmctl.base.errors import Conflict, DeviceError, Unreachable
 from hsmctl.integration.rules.host import HostFile
 
 APPLY = "integration apply web --server-name a.test --key tls --self-signed --product nginx"
@@ -22,6 +22,23 @@ def interrupt(world, line: str, connections: int = 2) -> str:
     world.do(line, 3)
     world.host.connections = 100
     return f"operation resume {world.do('operation list -o name').out}"
+
+
+def interrupt_rollback(world, line: str, failure: str) -> str:
+    """Lose the host when the files have been restored, and return the command that resumes."""
+    files = world.host.files
+    restore = files.restore
+
+    def restore_and_disconnect(paths, folder):
+        files.restore = restore
+        restore(paths, folder)
+        raise Unreachable("no answer from app1")
+
+    files.restore = restore_and_disconnect
+    world.host.refuses = failure
+    world.do(f"{line} --confirm p1-web", 3)
+    world.host.refuses = ""
+    return f"operation resume {world.do('operation list -o name').out} --confirm p1-web"
 
 
 def stored_certificates(world) -> list[bytes]:
@@ -108,23 +125,39 @@ def test_a_rollback_stops_only_a_server_that_the_change_has_started(world, failu
 )
 def test_a_resume_finishes_an_interrupted_rollback(world, line, failure, last_command) -> None:
     world.do(APPLY)
-    files = world.host.files
-    earlier_files = dict(files)
-    restore = files.restore
-
-    def restore_and_disconnect(paths, folder):
-        files.restore = restore
-        restore(paths, folder)
-        raise Unreachable("no answer from app1")
-
-    files.restore = restore_and_disconnect
-    world.host.refuses = failure
-    world.do(f"{line} --confirm p1-web", 3)
-    world.host.refuses = ""
-    ran = world.do(f"operation resume {world.do('operation list -o name').out} --confirm p1-web", 5)
+    earlier_files = dict(world.host.files)
+    ran = world.do(interrupt_rollback(world, line, failure), 5)
     assert "the previous files were restored" in ran.err
-    assert files == earlier_files
+    assert world.host.files == earlier_files
     assert world.host.ran[-1] == last_command
+
+
+def test_an_interrupted_rollback_of_a_repair_keeps_the_new_pin(world) -> None:
+    world.do(APPLY)
+    new_pin = world.host.files[PIN]
+    world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
+    world.do(interrupt_rollback(world, "integration apply web", "nginx -t"), 5)
+    assert world.host.files[PIN] == new_pin
+
+
+def test_a_rollback_of_the_writing_goes_on_although_the_record_is_back(world) -> None:
+    resume = interrupt(world, APPLY)
+    (backup,) = (path for path, file in world.host.files.items() if isinstance(file, dict))
+    world.host.files[f"{backup}/rollback"] = HostFile()
+    world.host.files[PIN] = HostFile("not yet deleted", 0o400)
+    world.do(resume, 5)
+    assert PIN not in world.host.files
+
+
+def test_a_full_disk_does_not_prevent_a_rollback(world) -> None:
+    def refuse(changes):
+        raise Conflict("writing files failed", "No space left on device")
+
+    resume = interrupt(world, APPLY, 3)
+    world.host.files.write = refuse
+    world.host.refuses = "nginx -t"
+    world.do(resume, 5)
+    assert PIN not in world.host.files
 
 
 def test_a_server_that_ran_all_along_is_not_said_to_have_been_started(world) -> None:

@@ -76,7 +76,8 @@ class MemoryFiles(dict):
 
     def discard(self, folders, if_empty):
         for folder in folders:
-            self.pop(folder, None)
+            for path in (folder, *self.find(folder, "*")):
+                self.pop(path, None)
 
 
 @dataclass
