@@ -89,15 +89,17 @@ class ServiceHostStep:
 
         Also raises Conflict if the host or its record is not the one that was planned for.
         """
-        is_rolling_back = self._check_host()
-        touched_service = self.step.action == IntegrationAction.CHECK_SERVICE
+        markers = self._check_host()
+        is_rolling_back = self._rollback_marker in markers
+        touched_service = self.step.action == IntegrationAction.CHECK_SERVICE or self._service_marker in markers
         started_meanwhile = self.change.started_meanwhile
         try:
             if self.step.action == IntegrationAction.RESTART_SERVICE:
-                self.test()  # after an interruption, the PIN or the configuration may no longer work
+                if not is_rolling_back:
+                    self.test()  # after an interruption, the PIN or the configuration may no longer work
                 if not self.change.running:
                     started_meanwhile = bool(self.host.service(self.change.integration).processes)
-                touched_service = True
+                touched_service = touched_service or not is_rolling_back
             if is_rolling_back:
                 self._fail_again()
             HOST_STEPS[self.step.action](self)
@@ -226,8 +228,13 @@ class ServiceHostStep:
         """A file in the backup that exists once a rollback has begun. It holds the new PIN, which a restore deletes."""
         return f"{self.change.saved}/rollback"
 
-    def _check_host(self) -> bool:
-        """Return whether a rollback has begun; raise Conflict if the backup is gone, or the record is unexpected.
+    @property
+    def _service_marker(self) -> str:
+        """A file in the backup that exists if that rollback must restart or stop the service."""
+        return f"{self.change.saved}/service"
+
+    def _check_host(self) -> set[str]:
+        """Return the markers in the backup; raise Conflict if the backup is gone, or the record is unexpected.
 
         A resumed operation can reach another machine of the same name, or find that another operator has changed the
         integration.
@@ -235,7 +242,8 @@ class ServiceHostStep:
         change = self.change
         integration = self.change.integration
         needs_backup = self.step.action not in (IntegrationAction.SAVE_FILES, IntegrationAction.DISCARD_SAVED)
-        backup = self.host.files.read([change.saved, self._rollback_marker]) if needs_backup else {}
+        markers = (self._rollback_marker, self._service_marker)
+        backup = self.host.files.read([change.saved, *markers]) if needs_backup else {}
         if needs_backup and not backup:
             hint = "resume the operation with the context that started it, or abandon it"
             raise Conflict(
@@ -244,7 +252,7 @@ class ServiceHostStep:
         if self._read_installed_record() not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
-        return self._rollback_marker in backup
+        return set(markers).intersection(backup)
 
     def _read_installed_record(self) -> Integration | None:
         """Read the integration's record from the host; return None if there is none.
@@ -294,7 +302,7 @@ class ServiceHostStep:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
         integration = self.change.integration
-        self._restore_files()
+        self._restore_files(touched_service=touched_service)
         hint = "the previous files were restored; fix the cause and run the command again"
         try:
             self._restore_token()
@@ -305,7 +313,7 @@ class ServiceHostStep:
         self._delete_backup(change.before)
         return hint
 
-    def _restore_files(self) -> None:
+    def _restore_files(self, *, touched_service: bool) -> None:
         """Restore the files from the backup, but keep what others have changed in the meantime.
 
         A file that somebody has replaced with their own is not restored. In a file that only has a block of hsmctl's,
@@ -322,8 +330,11 @@ class ServiceHostStep:
         host_files = files.read([*self.change.paths, marker])
         pin_file = host_files.get(marker) or host_files.get(integration.path("pin"))
         pin = pin_file.content if pin_file else ""
+        markers = [OwnFile(path=marker, topic="PIN", content=pin, mode=0o600)]
+        if touched_service:
+            markers.insert(0, OwnFile(path=self._service_marker, topic="service"))
         with suppress(Conflict):  # a full disk must not prevent the rollback
-            files.write({marker: OwnFile(path=marker, topic="PIN", content=pin, mode=0o600)})
+            files.write({file.path: file for file in markers})
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
         # The paths must keep the positions that they had in `save`; an empty one is skipped.
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)

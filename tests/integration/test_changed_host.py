@@ -132,6 +132,26 @@ def test_a_resume_finishes_an_interrupted_rollback(world, line, failure, last_co
     assert world.host.ran[-1] == last_command
 
 
+def test_a_resumed_rollback_restarts_the_server_although_the_earlier_pin_fails_its_test(world) -> None:
+    world.do(APPLY)
+    world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
+    resume = interrupt_rollback(world, "integration apply web", "systemctl restart nginx")
+    world.host.refuses = "nginx -t"
+    world.host.ran.clear()
+    world.do(resume, 5)
+    assert world.host.ran[-1] == "systemctl restart nginx"
+    assert "nginx -t" not in world.host.ran
+
+
+def test_a_resumed_rollback_does_not_restart_a_server_that_the_change_has_not_touched(world) -> None:
+    world.do(APPLY)
+    resume = interrupt(world, "integration apply web --listen 8443 --confirm p1-web", 4)
+    resume = interrupt_rollback(world, resume, "nginx -t")
+    world.host.ran.clear()
+    world.do(resume, 5)
+    assert world.host.ran == []
+
+
 def test_an_interrupted_rollback_of_a_repair_keeps_the_new_pin(world) -> None:
     world.do(APPLY)
     new_pin = world.host.files[PIN]
