@@ -73,6 +73,37 @@ def test_a_role_that_may_not_list_endpoints_is_told_so():
     assert gap.action == "ec2:DescribeClientVpnEndpoints"
 
 
+def with_failed_listing(document, denied=False):
+    hole = {"kind": "ClientVpnEndpoints", "why": "Request limit exceeded", "denied": denied}
+    document["snapshot"]["_collection"] = {"unreadable": [hole]}
+    return document
+
+
+@pytest.mark.parametrize(("denied", "verdict"), [(False, "unknown"), (True, "blocked")])
+def test_a_passing_failure_of_the_listing_does_not_block_the_users(denied, verdict):
+    document = with_failed_listing(scenario("client-vpn"), denied)
+    document["snapshot"]["ClientVpnEndpoints"] = None
+    pair = ask(document)
+    assert pair.verdict == verdict
+    assert ("Request limit exceeded" in pair.primary.sentence) is not denied
+
+
+@pytest.mark.parametrize(
+    ("name", "address"),
+    [("peering", "10.1.11.5"), ("vpn", "192.168.50.7"), ("transit-client-vpn", "10.200.0.7")],
+)
+def test_a_failed_listing_leaves_a_located_client_blocked(name, address):
+    document = with_failed_listing(scenario(name)) | {"client": {"kind": "ip", "addr": address}}
+    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"].clear()
+    assert ask(document).verdict == "blocked"
+
+
+def test_a_failed_listing_leaves_a_site_behind_a_default_route_reachable():
+    document = with_failed_listing(scenario("vpn"))
+    row(document, "RouteTables", "rtb-h")["Routes"][-1]["DestinationCidrBlock"] = "0.0.0.0/0"
+    assert ask(document).verdict == "reachable"
+
+
 @pytest.mark.parametrize(("group_name", "source"), [("vpn", "GroupId=sg-v"), ("default", "CidrIp=10.0.21.0/24")])
 def test_the_fix_names_the_endpoint_and_not_the_user(group_name, source):
     document = scenario("client-vpn")

@@ -166,7 +166,7 @@ def test_the_table_of_the_inspection_vpc_gets_direct_routes():
     assert "create-transit-gateway-route" in ask(document).primary.fix
 
 
-def test_replies_are_not_routed_around_the_firewall_that_requests_pass():
+def with_inspected_requests():
     document = scenario("transit")
     snapshot = document["snapshot"]
     own_vpc = row(document, "Vpcs", "vpc-h")
@@ -179,7 +179,19 @@ def test_replies_are_not_routed_around_the_firewall_that_requests_pass():
         table("rtb-in", own_vpc, ["sn-ht1", "sn-ht2", "sn-ht3"], route("10.0.1.0/24", "vpce-1"), main=False),
         table("rtb-fw", own_vpc, ["sn-fw"], to_client, main=False),
     ]
-    assert "would bypass vpce-1" in objection(document)
+    return document
+
+
+def test_replies_are_not_routed_around_the_firewall_that_requests_pass():
+    assert "would bypass vpce-1" in objection(with_inspected_requests())
+
+
+def test_a_fix_that_chooses_no_route_is_not_blamed_for_a_bypass():
+    document = with_inspected_requests()
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route("10.1.0.0/16", "tgw-1"))
+    for section in ("TransitGatewayAttachments", "TransitGatewayVpcAttachments"):
+        row(document, section, "att-c")["State"] = "pendingAcceptance"
+    assert "accept-transit-gateway-vpc-attachment" in ask(document).primary.fix
 
 
 @pytest.mark.parametrize(("blackhole", "is_withheld"), [("172.16.0.0/12", True), ("172.20.0.0/16", False)])

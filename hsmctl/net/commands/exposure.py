@@ -136,7 +136,7 @@ def _from_file(net_options: options.NetOptions) -> tuple[options.LoadedInquiry, 
     assumed to list them all.
     """
     document = options.read_json(net_options.file or Path())
-    loaded = options.LoadedInquiry(inquiry=load(document))
+    loaded = options.with_plain_names(options.LoadedInquiry(inquiry=load(document)))
     clients = (*loaded.inquiry.clients, *map(parse_client_source, net_options.typed_clients))
     provenance = row_of(document, "document").row("snapshot").row("_collection")
     loaded = options.with_clients(loaded, clients)

@@ -7,6 +7,7 @@ AWS network configuration, read from AWS or from a file, with the clients, HSMs 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -141,7 +142,19 @@ def load_inquiry(session: Session, net_options: NetOptions) -> LoadedInquiry:
         loaded = load_snapshot_file(net_options)
     else:
         loaded = _load_from_aws(session, net_options)
+    if not (net_options.file and net_options.typed_clients):
+        loaded = with_plain_names(loaded)
     return replace(loaded, inquiry=_apply_options(loaded.inquiry, net_options))
+
+
+def with_plain_names(loaded: LoadedInquiry) -> LoadedInquiry:
+    """Name a snapshot's clients as the output does: by their plain names, unless two would get the same."""
+    plain_names = {client.name: client.plain_name for client in loaded.inquiry.clients}
+    counts = Counter(plain_names.values())
+    shown = {written: plain if counts[plain] == 1 else written for written, plain in plain_names.items()}
+    names = {shown[source]: name for source, name in loaded.names.items() if source in shown}
+    clients = tuple(replace(client, name=shown[client.name]) for client in loaded.inquiry.clients)
+    return with_clients(replace(loaded, names={**loaded.names, **names}), clients)
 
 
 def load_snapshot_file(net_options: NetOptions) -> LoadedInquiry:
@@ -150,7 +163,7 @@ def load_snapshot_file(net_options: NetOptions) -> LoadedInquiry:
     if not net_options.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
     clients = tuple(map(parse_client_source, net_options.typed_clients))
-    collected_names = {client.name for client in inquiry.clients}
+    collected_names = {name for client in inquiry.clients for name in (client.name, client.plain_name)}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()
     if other_names:

@@ -110,11 +110,15 @@ class Accounts:
         """By IAM action: the objects of other accounts because of which its whole section counts as unread."""
         self._transit_routes = snapshot.row("TgwRoutes").value
         self._answered_actions = {action for section, action in ACTIONS.items() if snapshot.has(section)}
+        self.failed_sections: set[str] = set()
+        """The sections in which data is missing for another reason than a denial."""
         self._holes: list[tuple[str, tuple[str, ...], str]] = []
         """The IAM action, the ids and the reason of everything that could not be read."""
         for hole in snapshot.row("_collection").rows("unreadable"):
             section = hole.text("kind")
             self._holes.append((ACTIONS.get(section, ""), hole.texts("values"), hole.text("why")))
+            if not hole.flag("denied"):
+                self.failed_sections.add(section)
             # Only a transit gateway's owner can read its routes, so a policy may not cure that denial.
             if hole.flag("denied") and section != "TgwRoutes":
                 self.denied_actions.add(hole.text("action"))

@@ -74,6 +74,16 @@ def may_be_at_site(snapshot: Snapshot, vpn: ClientVpn, client: Client, address: 
     return bool(prefixes)
 
 
+def may_be_unlisted_user(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
+    """Return whether the listing of Client VPN endpoints failed, and nothing else shows where the client is.
+
+    A denial does not count: a role without that permission would never see a site as blocked.
+    """
+    if "ClientVpnEndpoints" not in snapshot.accounts.failed_sections or client.vpc_id or client.client_vpn:
+        return False
+    return all(prefix.holds(hsm.address) for prefix in _site_prefixes(snapshot, client.address, hsm))
+
+
 def _reply_route(snapshot: Snapshot, address: Address, hsm: Endpoint) -> RouteChoice | None:
     table = snapshot.table_of(hsm.subnet) if hsm.subnet else None
     return choose_route(table, address) if table else None

@@ -220,6 +220,11 @@ class Client:
     """The default address family; an address always has its own."""
 
     @property
+    def plain_name(self) -> str:
+        """The id, or else the address or range in its canonical form, without a VPC."""
+        return str(self.address or self.cidr or self.name)
+
+    @property
     def families(self) -> tuple[int, ...]:
         """The IP version of the client's address or range; empty for a client that is named by an AWS id."""
         address_or_range = self.address or self.cidr

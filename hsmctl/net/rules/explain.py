@@ -23,7 +23,7 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
-from hsmctl.net.rules.address_places import nearest_vpcs
+from hsmctl.net.rules.address_places import may_be_unlisted_user, nearest_vpcs
 from hsmctl.net.rules.alternatives import merge_alternatives
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
 from hsmctl.net.rules.client_vpn import ClientVpn, check_client_vpn, translation_finding
@@ -186,9 +186,20 @@ class _PairCheck:
             if pairs:
                 return pairs
         pairs = self._check_all_alternatives(widen_to_client(self._snapshot, end, self.client), hsm, ends)
+        if may_be_unlisted_user(self._snapshot, end, hsm):
+            return tuple(self._unknown_if_blocked(pair, ends) for pair in pairs)
         if self._open_paths:
             self._open_paths.add(end, hsm, ports, pairs)
         return pairs
+
+    def _unknown_if_blocked(self, as_site: PairResult, ends: _EndFindings) -> PairResult:
+        """Add to a blocked path from a site the alternative of a Client VPN endpoint that was not listed."""
+        if as_site.verdict is not NetVerdict.BLOCKED:
+            return as_site
+        gap = _unlisted_client_vpn_finding(self._snapshot, ends.client)
+        findings = (gap, *(finding for finding in as_site.findings if finding.sentence != gap.sentence))
+        as_user = _pair_result(self._query, as_site.port, ends)
+        return merge_alternatives((replace(as_site, findings=findings), as_user), NetSeverity.UNKNOWN)
 
     def _reply_ports(self, end: Endpoint) -> PortRange:
         return ephemeral_ports(self.client.platform or platform_of(self._snapshot, end))
@@ -541,8 +552,12 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
             fix=_PROBE,
         )
         if reply.blocked and reply.snapshot.accounts.has_failed(ACTIONS["ClientVpnEndpoints"]):
-            gap = not_read_finding("ClientVpnEndpoints", f"whether Client VPN serves {client.name}", Direction.BOTH)
-            yield add_reason(reply.snapshot.accounts, replace(gap, severity=NetSeverity.WARN))
+            yield replace(_unlisted_client_vpn_finding(reply.snapshot, client.name), severity=NetSeverity.WARN)
+
+
+def _unlisted_client_vpn_finding(snapshot: Snapshot, name: str) -> NetFinding:
+    gap = not_read_finding("ClientVpnEndpoints", f"whether Client VPN serves {name}", Direction.BOTH)
+    return add_reason(snapshot.accounts, gap)
 
 
 def _check_appliance_mode(forward: PacketPath, reply: PacketPath) -> Iterator[NetFinding]:
