@@ -84,7 +84,7 @@ class KeyWrapping(Service):
             check_key_type(wrapping, mechanism.name.removeprefix("CLOUDHSM_"))
             # The token itself refuses a key that lacks these rights, and that error says more.
             is_permitted = "extractable" in key.attributes and "wrap" in wrapping.attributes
-            if is_permitted and wrapping in (key, *group_of(key, [key, wrapping]).public):
+            if is_permitted and _is_only_unwrapper(token, key, wrapping):
                 why = "only the key itself could unwrap the result"
                 raise UsageError(f"cannot wrap {key.title} with itself", why, "name another key with --by")
             fields = {"on": replica.name, "key": str(key.identity), "by": str(wrapping.identity)}
@@ -302,6 +302,14 @@ def _check_label(replica: Replica, token: Token, key: Key) -> None:
     ]
     for failure in label_conflicts(future_keys([key.identity]), holders, replica.name):
         raise reject_new_key(token, key, failure.problem, failure.why, failure.fix)
+
+
+def _is_only_unwrapper(token: Token, key: Key, wrapping: Key) -> bool:
+    """Return whether `wrapping` is the key itself, or its public half without a private key of its own."""
+    if wrapping not in group_of(key, [key, wrapping]).public:
+        return wrapping == key
+    namesakes = KeySearch.for_token(token).find_labels([wrapping.identity.label])
+    return all(other.identity == key.identity for other in namesakes if "unwrap" in other.attributes)
 
 
 def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:

@@ -102,6 +102,16 @@ def test_what_would_not_work_is_refused_before_any_change(world, line, code, say
     assert set(world.real["alpha"].inventory().keys) == before
 
 
+def test_wrapping_a_key_with_a_second_import_of_it_is_left_to_the_token(world):
+    """SoftHSM lacks this mechanism; the slow table of key verbs wraps such a key in the lab."""
+    openssl("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out twice.key")
+    openssl("pkey -in twice.key -pubout -out twice.pub")
+    world.key("import twice.key --label first-import --extractable")
+    world.key("import twice.key --label second-import --for kek")
+    world.key("import twice.pub --label second-import --for kek")
+    world.key("wrap first-import --by second-import --algorithm rsa-aes --out none", ExitCode.DEVICE, "CKR_")
+
+
 @pytest.mark.parametrize(
     ("line", "option"),
     [
