@@ -44,6 +44,16 @@ def test_an_unread_section_makes_a_verdict_unknown_or_leaves_it(section: str, st
 
 
 @pytest.mark.parametrize(
+    ("address", "verdict"), [("10.200.1.7", NetVerdict.UNKNOWN), ("192.168.50.7", NetVerdict.BLOCKED)]
+)
+def test_unread_peerings_leave_only_the_users_of_a_client_vpn_unknown(address, verdict) -> None:
+    document = scenario("client-vpn-route-for-one-subnet")
+    document["snapshot"]["VpcPeeringConnections"] = None
+    document["client"] = {**document["client"], "addr": address}
+    assert ask(document).verdict is verdict
+
+
+@pytest.mark.parametrize(
     ("name", "sections"),
     [
         ("same-vpc", ["Subnets", "RouteTables", "NetworkAcls", "SecurityGroups", "NetworkInterfaces"]),

@@ -74,14 +74,22 @@ def may_be_at_site(snapshot: Snapshot, vpn: ClientVpn, client: Client, address: 
     return bool(prefixes)
 
 
-def may_be_unlisted_user(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
-    """Return whether the listing of Client VPN endpoints failed, and nothing else shows where the client is.
+def section_hiding_client_vpn(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> str:
+    """Return the unread section that could show a supposed site to be a Client VPN user; empty if there is none.
 
-    A denial does not count: a role without that permission would never see a site as blocked.
+    A denied listing of endpoints does not count: a role without that permission would never see a site as blocked.
     """
-    if "ClientVpnEndpoints" not in snapshot.accounts.failed_sections or client.vpc_id or client.client_vpn:
-        return False
-    return all(prefix.holds(hsm.address) for prefix in _site_prefixes(snapshot, client.address, hsm))
+    if client.vpc_id or client.client_vpn:
+        return ""
+    ranges = (vpn.cidr for vpn in snapshot.client_vpns.values() if vpn.cidr)
+    if "ClientVpnEndpoints" in snapshot.accounts.failed_sections:
+        section = "ClientVpnEndpoints"
+    elif snapshot.peerings is None and any(cidr.holds(client.address) for cidr in ranges):
+        section = "VpcPeeringConnections"
+    else:
+        return ""
+    has_site_route = any(not prefix.holds(hsm.address) for prefix in _site_prefixes(snapshot, client.address, hsm))
+    return "" if has_site_route else section
 
 
 def _reply_route(snapshot: Snapshot, address: Address, hsm: Endpoint) -> RouteChoice | None:

@@ -23,7 +23,7 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
-from hsmctl.net.rules.address_places import may_be_unlisted_user, nearest_vpcs
+from hsmctl.net.rules.address_places import nearest_vpcs, section_hiding_client_vpn
 from hsmctl.net.rules.alternatives import merge_alternatives
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, split_range
 from hsmctl.net.rules.client_vpn import ClientVpn, check_client_vpn, translation_finding
@@ -186,17 +186,17 @@ class _PairCheck:
             if pairs:
                 return pairs
         pairs = self._check_all_alternatives(widen_to_client(self._snapshot, end, self.client), hsm, ends)
-        if may_be_unlisted_user(self._snapshot, end, hsm):
-            return tuple(self._unknown_if_blocked(pair, ends) for pair in pairs)
+        if section := section_hiding_client_vpn(self._snapshot, end, hsm):
+            return tuple(self._unknown_if_blocked(pair, ends, section) for pair in pairs)
         if self._open_paths:
             self._open_paths.add(end, hsm, ports, pairs)
         return pairs
 
-    def _unknown_if_blocked(self, as_site: PairResult, ends: _EndFindings) -> PairResult:
-        """Add to a blocked path from a site the alternative of a Client VPN endpoint that was not listed."""
+    def _unknown_if_blocked(self, as_site: PairResult, ends: _EndFindings, section: str) -> PairResult:
+        """Add to a blocked path from a site the alternative of a Client VPN endpoint that `section` would show."""
         if as_site.verdict is not NetVerdict.BLOCKED:
             return as_site
-        gap = _unlisted_client_vpn_finding(self._snapshot, ends.client)
+        gap = _unlisted_client_vpn_finding(self._snapshot, ends.client, section)
         findings = (gap, *(finding for finding in as_site.findings if finding.sentence != gap.sentence))
         as_user = _pair_result(self._query, as_site.port, ends)
         return merge_alternatives((replace(as_site, findings=findings), as_user), NetSeverity.UNKNOWN)
@@ -555,8 +555,8 @@ def path_remarks(client: Endpoint, forward: PacketPath, reply: PacketPath) -> It
             yield replace(_unlisted_client_vpn_finding(reply.snapshot, client.name), severity=NetSeverity.WARN)
 
 
-def _unlisted_client_vpn_finding(snapshot: Snapshot, name: str) -> NetFinding:
-    gap = not_read_finding("ClientVpnEndpoints", f"whether Client VPN serves {name}", Direction.BOTH)
+def _unlisted_client_vpn_finding(snapshot: Snapshot, name: str, section: str = "ClientVpnEndpoints") -> NetFinding:
+    gap = not_read_finding(section, f"whether Client VPN serves {name}", Direction.BOTH)
     return add_reason(snapshot.accounts, gap)
 
 
