@@ -309,7 +309,8 @@ def _is_only_unwrapper(token: Token, key: Key, wrapping: Key) -> bool:
     if wrapping not in group_of(key, [key, wrapping]).public:
         return wrapping == key
     namesakes = KeySearch.for_token(token).find_labels([wrapping.identity.label])
-    return all(other.identity == key.identity for other in namesakes if "unwrap" in other.attributes)
+    others = (other for other in namesakes if other.identity != key.identity and "unwrap" in other.attributes)
+    return not any(wrapping in group_of(other, [other, wrapping]).public for other in others)
 
 
 def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:

@@ -110,6 +110,14 @@ def test_wrapping_a_key_with_a_second_import_of_it_is_left_to_the_token(world):
     world.key("import twice.key --label second-import --for kek")
     world.key("import twice.pub --label second-import --for kek")
     world.key("wrap first-import --by second-import --algorithm rsa-aes --out none", ExitCode.DEVICE, "CKR_")
+    world.key("set pkcs11:object=second-import;type=private unwrap=false")
+    world.key("wrap first-import --by second-import --out none", ExitCode.USAGE, "with itself")
+
+
+def test_an_unrelated_key_with_the_same_label_is_no_second_unwrapper(world):
+    world.key("generate rsa --label namesake --id 7a01 --for kek --extractable")
+    world.key("generate aes --label namesake --id 7a02 --for kek --allow-duplicate")
+    world.key("wrap id:7a01 --by id:7a01 --out none", ExitCode.USAGE, "with itself")
 
 
 @pytest.mark.parametrize(
