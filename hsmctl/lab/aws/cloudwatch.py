@@ -6,7 +6,8 @@ The library moto emulates both CloudWatch services for the lab, but knows nothin
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -32,6 +33,7 @@ class MetricMirror:
         self._vpc = vpc
         self._sampler = sampler
         self._clock = clock
+        self._last_idle_measurements: Sequence[MinuteSample] = ()
 
     def __call__(self, region: str) -> None:
         """Add the measurements that have reached CloudWatch since the last request, and drop old ones.
@@ -56,7 +58,11 @@ class MetricMirror:
         if not self._sampler.is_regular:
             minute = last_minute.replace(tzinfo=UTC).timestamp()
             measurements = [earlier for earlier in measurements if earlier.minute < minute]
-            measurements += self._sampler.measure_all(minute)
+            current = self._sampler.measure_all(minute)
+            if any(datum.namespace == NAMESPACE and datum.timestamp < last_minute for datum in backend.metric_data):
+                measurements += self._before_failure(current)
+            measurements += current
+            self._last_idle_measurements = current
         replaces_all = not self._sampler.is_regular
         replaced_minutes = {_to_naive_utc(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
         backend.metric_data[:] = [
@@ -68,6 +74,17 @@ class MetricMirror:
         backend.put_metric_data(
             NAMESPACE, [datum for measurement in measurements for datum in self._metric_data(measurement)]
         )
+
+    def _before_failure(self, current: Sequence[MinuteSample]) -> list[MinuteSample]:
+        """Return the measurements that `current` replaces, moved to the minute before, if an HSM has failed since.
+
+        Otherwise that HSM would lose its last counts, and older ones could bring back a gap that has closed.
+        """
+        previous = self._last_idle_measurements
+        silent = {(sample.hsm_id, sample.minute) for sample in current if sample.counts is None}
+        if not any(sample.counts and (sample.hsm_id, sample.minute) in silent for sample in previous):
+            return []
+        return [replace(sample, minute=sample.minute - 60) for sample in previous]
 
     def _metric_data(self, measurement: MinuteSample) -> list[dict[str, Any]]:
         """Return the data points of one measurement: each metric under each set of dimensions."""

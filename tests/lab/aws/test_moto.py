@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -241,9 +242,23 @@ def test_metrics_match_the_counts_of_the_hsms(aws: EmulatedAws) -> None:
     assert sorted(dimensions) == [["ClusterId"], ["ClusterId", "HsmId"], ["ClusterId", "HsmId"], ["Region"]]
 
 
+@pytest.mark.parametrize(("minutes_ago", "counts"), [((5, 0), [8.0]), ((0,), [])])
+def test_a_failed_hsm_does_not_fall_back_to_an_older_count(aws: EmulatedAws, minutes_ago, counts) -> None:
+    cloudwatch = aws.client("cloudwatch")
+    cluster_id = active(aws, aws.client())
+    hsm_id = cluster(aws.client(), cluster_id)["Hsms"][0]["HsmId"]
+    now = time.time()
+    for minutes in minutes_ago:
+        aws.metric_time = now - minutes * 60
+        aws.processes.objects = 8 - minutes
+        values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id)
+    aws.processes.states[hsm_id] = ProcessState.DEAD
+    assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
+
+
 def test_a_metric_with_values_of_several_minutes_is_listed_once(aws: EmulatedAws) -> None:
     active(aws, aws.client())
-    for aws.ahead in (-60, 0):
+    for aws.metric_time in (time.time() - 60, time.time()):
         listed = aws.client("cloudwatch").list_metrics(Namespace="AWS/CloudHSM", MetricName="HsmUnhealthy")["Metrics"]
         assert sorted(len(metric["Dimensions"]) for metric in listed) == [1, 1, 2]
 

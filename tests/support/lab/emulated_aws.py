@@ -80,6 +80,7 @@ class HandClock:
 class FakeProcesses:
     """HSM machines without processes; a new HSM gets the state `built`."""
 
+    objects: int = 7
     built: ProcessState = ProcessState.RUNNING
     removed: ProcessState = ProcessState.GONE
     places: dict[str, HsmPlace] = field(default_factory=dict)
@@ -106,7 +107,7 @@ class FakeProcesses:
     def counts(self, hsm_id: str) -> Mapping[str, Any] | None:
         if self.state(hsm_id) is not ProcessState.RUNNING:
             return None
-        return {"objects": 7, "users": ["admin", "app_user", "ops_cu"], "sessions": 2}
+        return {"objects": self.objects, "users": ["admin", "app_user", "ops_cu"], "sessions": 2}
 
     def state(self, hsm_id: str) -> ProcessState:
         return self.states.get(hsm_id, ProcessState.GONE)
@@ -130,8 +131,8 @@ class EmulatedAws:
         """Whether moto answers requests that the lab does not answer itself."""
         self.delay = delay
         self.now = HandClock()
-        self.ahead = 0.0
-        """Seconds by which the clock of the metrics is ahead of the real one."""
+        self.metric_time = 0.0
+        """The time at which the clock of the metrics stands still; 0 if it follows the real one."""
         self.processes = FakeProcesses()
         self.audit = AuditTrail(self.folder.audit, self.now)
         self.cloudhsm = self.restart()
@@ -158,7 +159,7 @@ class EmulatedAws:
             vpc = LabVpc(account_id=ACCOUNT, region=REGION, vpc_id=VPC, subnets=SUBNETS)
             sampler = MetricSampler(self.cloudhsm.clusters, self.processes.counts, lambda _: Distortion(), time.time)
             sources = LabData(vpc=vpc, cloudhsm=self.cloudhsm, sampler=sampler, audit=self.audit)
-            rest = create_moto(self.folder, KEY_ID, sources, lambda: time.time() + self.ahead)
+            rest = create_moto(self.folder, KEY_ID, sources, lambda: self.metric_time or time.time())
             self.cloudhsm.find_subnets = rest.subnets
             trail = create_event_history(self.folder, ACCOUNT, KEY_ID, rest, self.now)
             logs = {("logs", "FilterLogEvents"): FilterLogEvents(vpc, rest, lambda _: LogDistortion(), self.now)}
