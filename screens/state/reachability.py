@@ -25,11 +25,12 @@ from hsmctl.net.links import Histories
 from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts
+from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
 from hsmctl.status.rules.facts import ClientReach
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
+Answers = Mapping[tuple[str, str], Answer]
 _WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.PARTIAL: "degraded"}
 _SENTENCES = {
     Mark.BAD: "{} cannot reach {}",
@@ -60,7 +61,7 @@ class Reachability:
     pairs: tuple[PairResult, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
     """The configured name of each client, by its id or address."""
-    answers: Mapping[tuple[str, str], Answer] = field(default_factory=dict)
+    answers: Answers = field(default_factory=dict)
     """Probe results by client name and HSM."""
     failed_requests: int = 0
     """Number of AWS requests that failed."""
@@ -146,20 +147,6 @@ class Reachability:
             return combine_verdicts(pair.verdict.value, answer)
         return None
 
-    def has_failed_probe(self) -> bool:
-        """Return whether a probe of this screen has not reached its HSM."""
-        results = (self.combined_result(pair) for paths in self.client_paths for pair in paths.pairs.values())
-        return any(result and result.verdict is not NetVerdict.REACHABLE for result in results)
-
-    def has_overruled_probe(self) -> bool:
-        """Return whether a probe of this screen has failed on a path whose stored test says that it is reachable."""
-        for pair in (pair for paths in self.client_paths for pair in paths.pairs.values()):
-            combined = self.combined_result(pair)
-            test = self.past_test(pair)
-            if combined and test and test.verdict is NetVerdict.REACHABLE and combined.verdict is not test.verdict:
-                return True
-        return False
-
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path, from the AWS configuration and any connection tests.
 
@@ -244,6 +231,12 @@ class Reachability:
     def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
         """Add a probe result."""
         return replace(self, answers={**self.answers, (client, hsm): answer})
+
+
+def failed_paths(answers: Answers) -> set[tuple[str, str]]:
+    """Return the client name and HSM of each probe that has tried its HSM and not reached it."""
+    results = {path: judge_probe(answer) for path, answer in answers.items() if isinstance(answer, ProbeResult)}
+    return {path for path, result in results.items() if result and result[0] is not NetVerdict.REACHABLE}
 
 
 def lacks_admission(pair: PairResult) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from threading import Event
 from typing import Any
 
 import pytest
@@ -191,6 +192,33 @@ async def test_a_failed_probe_outlasts_the_check_of_hosts_that_runs_beside_it(tm
         await stage.settle()
         await stage.misses("no problems")
         await stage.sees("problem")
+
+
+async def test_a_failed_probe_outlasts_a_check_that_ends_after_the_network_was_read_again(tmp_path) -> None:
+    world = healthy()
+    world.prober = ProbingHost()
+    may_answer = Event()
+    inspect = world.clients.inspect
+
+    def inspect_late(host):
+        may_answer.wait()
+        return inspect(host)
+
+    async with staged(world.hsmctl(world.context, folder=tmp_path), every=NEVER) as stage:
+        await stage.press("n")
+        await stage.sees("Path app1")
+        await stage.settle()
+        screen = stage.app.current_screen
+        world.clients.inspect = inspect_late
+        try:
+            await stage.pilot.press("c")
+            await stage.sees("× BLOCKED", "1 problem")
+            screen.session.epoch += 1
+            await screen.read().wait()
+        finally:
+            may_answer.set()
+        await stage.settle()
+        await stage.sees("× BLOCKED", "1 problem")
 
 
 async def test_a_client_without_a_login_is_named_as_not_tested(tmp_path) -> None:

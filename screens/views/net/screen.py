@@ -27,7 +27,7 @@ from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import PathsOfClient, Reachability
+from hsmctl.screens.state.reachability import Answers, PathsOfClient, Reachability, failed_paths
 from hsmctl.screens.state.read_network import parse_typed_client, read_paths
 from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
 from hsmctl.screens.state.signs import (
@@ -62,7 +62,7 @@ from hsmctl.base.text_format import list_names, pluralize, shorten
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.finding import PairResult
+from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause
@@ -438,7 +438,7 @@ class NetScreen(ClusterBaseScreen):
             self.warn("this context has no client host to test from")
 
     @work(group="second probe", exclusive=True)
-    async def _repeat_overruled_probe(self, probing: Worker[None], checking: Worker[None]) -> None:
+    async def _repeat_overruled_probe(self, probing: Worker[Answers], checking: Worker[None]) -> None:
         """Wait for a probe and a simultaneous check of the cluster, and probe again if they disagree.
 
         Both store their results, and the check stores a passed test for each host that connects to every HSM. So it can
@@ -446,12 +446,13 @@ class NetScreen(ClusterBaseScreen):
         are no problems while this screen shows a failed path. A second probe stores its result last.
 
         Args:
-            probing: The worker that runs `probe`.
+            probing: The worker that runs `probe`. Its result is used, because `read` may have dropped the answers.
             checking: The worker that runs the check.
         """
         with suppress(WorkerCancelled):  # by a newer probe
             await asyncio.shield(asyncio.gather(probing.wait(), checking.wait()))
-        if replace(self._reachability, past_tests=self._past_tests()).has_overruled_probe():
+        passed_paths = {path for path, test in self._past_tests().items() if test.verdict is NetVerdict.REACHABLE}
+        if passed_paths & failed_paths(probing.result or {}):
             self.probe()
 
     @work(group="net", exclusive=True)
@@ -481,8 +482,8 @@ class NetScreen(ClusterBaseScreen):
             self._redraw_matrix()
 
     @work(group="probe", exclusive=True)
-    async def probe(self) -> None:
-        """Probe in the background and show results as they arrive."""
+    async def probe(self) -> Answers:
+        """Probe in the background, show results as they arrive, and return them."""
         connection = self.session.connection
         cluster = self.cluster
         entries = connection.context_of(cluster).clients
@@ -491,7 +492,8 @@ class NetScreen(ClusterBaseScreen):
         if untested := [entry.name for entry in entries if not entry.remote]:
             self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
         targets = probe_targets(cluster, (2223,))
-        self._reachability = replace(self._reachability, answers={})
+        answers: Answers = {}
+        self._reachability = replace(self._reachability, answers=answers)
         self._probe_epoch = self.session.epoch
         self._show_activity("testing")
         try:
@@ -501,6 +503,7 @@ class NetScreen(ClusterBaseScreen):
             ):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
+                    answers = {**answers, (pair.client, pair.target.hsm_id): answer}
                     self._reachability = self._reachability.with_answer(pair.client, pair.target.hsm_id, answer)
                 self._redraw_matrix()
         except HsmctlError as error:
@@ -509,10 +512,11 @@ class NetScreen(ClusterBaseScreen):
             self._show_activity("")
             self._redraw_matrix()
         await self.session.read_stored(cluster)
-        if self._reachability.has_failed_probe():
-            return  # a check of the hosts would replace its result
+        if failed_paths(answers):
+            return answers  # a check of the hosts would replace its result
         if any(problem.cause in (Cause.NOT_CONNECTED, Cause.CLIENT_SETUP) for problem in self.known_problems.problems):
             await self.session.check_hosts(cluster)  # a host that could not connect may do so now
+        return answers
 
     def show(self) -> None:
         """Redraw if the stored probe results or the known problems have changed, for example by a test in a shell."""
