@@ -30,7 +30,12 @@ from hsmctl.integration.rules.files import (
     parts_of,
 )
 from hsmctl.integration.rules.finding import bad, required
-from hsmctl.integration.rules.host_commands import HostCommand, key_store_commands, service_commands
+from hsmctl.integration.rules.host_commands import (
+    HostCommand,
+    configuration_tests,
+    key_store_commands,
+    service_commands,
+)
 from hsmctl.integration.rules.integration import (
     BY_REFERENCE,
     CERTIFIED,
@@ -53,6 +58,11 @@ from hsmctl.integration.token_environment import redact_token_values, stored_val
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import CloneUser
 
+_STEPS_ON_NEW_FILES = (
+    IntegrationAction.TEST_SERVICE,
+    IntegrationAction.RESTART_SERVICE,
+    IntegrationAction.CHECK_SERVICE,
+)
 _START_SECONDS = 20.0
 _TOMCAT_START_SECONDS = 180.0
 
@@ -111,7 +121,7 @@ class ServiceHostStep:
                 self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
             was_running = self.change.running or started_meanwhile
-            hint = self._roll_back(touched_service=touched_service, was_running=was_running)
+            hint = self._roll_back(touched_service=touched_service, was_running=was_running, is_resumed=is_rolling_back)
             raise OperationFailed(error.what, error.why, hint) from error
         return STARTED_MEANWHILE if started_meanwhile else {}
 
@@ -238,6 +248,8 @@ class ServiceHostStep:
 
         A resumed operation can reach another machine of the same name, or find that another operator has changed the
         integration.
+
+        A rollback on a full disk leaves no markers. They are assumed if the earlier record is back after the writing.
         """
         change = self.change
         integration = self.change.integration
@@ -249,10 +261,21 @@ class ServiceHostStep:
             raise Conflict(
                 f"{integration.host} does not have the files that the operation saved", f"no {change.saved}", hint
             )
-        if self._read_installed_record() not in (change.before, change.after):
+        installed = self._read_installed_record()
+        if installed not in (change.before, change.after):
             hint = "abandon the operation, and run the command again"
             raise Conflict(f"{integration} has changed", "its record has changed since the plan was made", hint)
+        is_restored = self.step.action in _STEPS_ON_NEW_FILES and installed == change.before and not self._is_repair
+        if is_restored and self._rollback_marker not in backup:
+            return {self._rollback_marker} if self.step.action == IntegrationAction.TEST_SERVICE else set(markers)
         return set(markers).intersection(backup)
+
+    @property
+    def _is_repair(self) -> bool:
+        """Whether the old and the new record are the same."""
+        before = self.change.before
+        after = self.change.after
+        return bool(before and after and format_record(before) == format_record(after))
 
     def _read_installed_record(self) -> Integration | None:
         """Read the integration's record from the host; return None if there is none.
@@ -284,21 +307,19 @@ class ServiceHostStep:
         The answer is False only if the step is the writing of the files or the copying before it, and the host still
         has the old record. The record is the first file to be written, so no other can have changed then.
 
-        An old record proves nothing in a removal, which deletes the record last, or in a repair, in which the old and
-        the new record are the same. Both always give True.
+        An old record proves nothing in a removal, which deletes the record last, or in a repair. Both always give True.
         """
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)
         failed_early = before_test and not change.removes
-        is_repair = change.before and format_record(change.before) == format_record(change.integration)
-        return not failed_early or self._read_installed_record() != change.before or bool(is_repair)
+        return not failed_early or self._read_installed_record() != change.before or self._is_repair
 
     def _check_sites(self, installed: Integration | None) -> None:
         """Raise an error if the integration's site would take requests from another site of the same server."""
         if (after := self.change.after) and after.product in SERVERS:
             required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
-    def _roll_back(self, *, touched_service: bool, was_running: bool) -> str:
+    def _roll_back(self, *, touched_service: bool, was_running: bool, is_resumed: bool) -> str:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
         integration = self.change.integration
@@ -307,6 +328,9 @@ class ServiceHostStep:
         try:
             self._restore_token()
             if touched_service:
+                if is_resumed and was_running and change.before:
+                    # The password may have changed meanwhile, and a starting service would try it until it is locked.
+                    self._run_commands(configuration_tests(change.before))
                 self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"

@@ -123,24 +123,35 @@ def test_a_rollback_stops_only_a_server_that_the_change_has_started(world, failu
         ("integration remove web", "systemctl restart nginx", "systemctl restart nginx"),
     ],
 )
-def test_a_resume_finishes_an_interrupted_rollback(world, line, failure, last_command) -> None:
+@pytest.mark.parametrize("has_markers", [True, False])
+def test_a_resume_finishes_an_interrupted_rollback(world, line, failure, last_command, has_markers) -> None:
     world.do(APPLY)
     earlier_files = dict(world.host.files)
-    ran = world.do(interrupt_rollback(world, line, failure), 5)
+    resume = interrupt_rollback(world, line, failure)
+    if not has_markers:
+        world.host.files.discard([path for path in world.host.files if path.endswith(("/rollback", "/service"))], ())
+    ran = world.do(resume, 5)
     assert "the previous files were restored" in ran.err
     assert world.host.files == earlier_files
     assert world.host.ran[-1] == last_command
 
 
-def test_a_resumed_rollback_restarts_the_server_although_the_earlier_pin_fails_its_test(world) -> None:
+def test_a_resumed_rollback_restarts_the_server_without_trying_the_earlier_pin(world) -> None:
     world.do(APPLY)
     world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
     resume = interrupt_rollback(world, "integration apply web", "systemctl restart nginx")
-    world.host.refuses = "nginx -t"
+    used_pins = []
+    run = world.host.run
+
+    def note_pin_and_run(command):
+        used_pins.append(world.host.files[PIN].content)
+        run(command)
+
+    world.host.run = note_pin_and_run
     world.host.ran.clear()
     world.do(resume, 5)
     assert world.host.ran[-1] == "systemctl restart nginx"
-    assert "nginx -t" not in world.host.ran
+    assert "the earlier PIN" not in used_pins
 
 
 def test_a_resumed_rollback_does_not_restart_a_server_that_the_change_has_not_touched(world) -> None:
@@ -158,6 +169,34 @@ def test_an_interrupted_rollback_of_a_repair_keeps_the_new_pin(world) -> None:
     world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
     world.do(interrupt_rollback(world, "integration apply web", "nginx -t"), 5)
     assert world.host.files[PIN] == new_pin
+
+
+def test_a_resumed_rollback_does_not_start_a_server_whose_pin_is_now_refused(world) -> None:
+    world.do(APPLY)
+    resume = interrupt_rollback(world, "integration apply web --listen 8443", "handshake")
+    world.host.refuses = "nginx -t"
+    world.host.ran.clear()
+    assert "the service may be down: nginx -t failed" in world.do(resume, 5).err
+    assert world.host.ran == ["nginx -t"]
+
+
+@pytest.mark.parametrize(("is_installed", "verb"), [(True, "stop"), (False, "restart")])
+def test_a_resumed_rollback_tests_no_pin_that_the_server_will_not_use(world, is_installed, verb) -> None:
+    if is_installed:
+        world.do(APPLY)
+        world.host.state = replace(world.host.state, processes=())
+    resume = interrupt_rollback(world, f"{APPLY} --listen 8443", "handshake")
+    world.host.refuses = "nginx -t"
+    world.do(resume, 5)
+    assert world.host.ran[-1] == f"systemctl {verb} nginx"
+
+
+def test_an_uninterrupted_rollback_restarts_the_server_without_another_test(world) -> None:
+    world.do(APPLY)
+    world.host.ran.clear()
+    world.host.refuses = "handshake"
+    world.do("integration apply web --listen 8443 --confirm p1-web", 5)
+    assert world.host.ran.count("nginx -t") == 2  # in its own step, and before the first restart
 
 
 def test_a_rollback_of_the_writing_goes_on_although_the_record_is_back(world) -> None:
