@@ -54,6 +54,16 @@ def test_unread_peerings_leave_only_the_users_of_a_client_vpn_unknown(address, v
 
 
 @pytest.mark.parametrize(
+    "change", [{"Status": {"Code": "deleted"}}, {"TransitGatewayConfiguration": {"TransitGatewayId": "tgw-other"}}]
+)
+def test_unread_peerings_do_not_matter_for_an_endpoint_that_cannot_use_one(change) -> None:
+    document = scenario("client-vpn-route-for-one-subnet")
+    document["snapshot"]["VpcPeeringConnections"] = None
+    document["snapshot"]["ClientVpnEndpoints"][0].update(change)
+    assert ask(document).verdict is NetVerdict.BLOCKED
+
+
+@pytest.mark.parametrize(
     ("name", "sections"),
     [
         ("same-vpc", ["Subnets", "RouteTables", "NetworkAcls", "SecurityGroups", "NetworkInterfaces"]),

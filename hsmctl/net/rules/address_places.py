@@ -36,9 +36,7 @@ def client_vpns_at(snapshot: Snapshot, client: Client, address: Address, hsm: En
 
     An endpoint that is not yet in any VPC counts only if the HSM has no private route to the address.
     """
-    vpns = [
-        vpn for vpn in snapshot.client_vpns.values() if vpn.cidr and vpn.cidr.holds(address) and vpn.state != "deleted"
-    ]
+    vpns = _vpns_with(snapshot, address)
     if vpns and client.cidr and not has_only_users(snapshot, client.cidr):
         vpns = [vpn for vpn in vpns if vpn.gateway_id]
     if hsm is None or not vpns:
@@ -81,15 +79,19 @@ def section_hiding_client_vpn(snapshot: Snapshot, client: Endpoint, hsm: Endpoin
     """
     if client.vpc_id or client.client_vpn:
         return ""
-    ranges = (vpn.cidr for vpn in snapshot.client_vpns.values() if vpn.cidr)
     if "ClientVpnEndpoints" in snapshot.accounts.failed_sections:
         section = "ClientVpnEndpoints"
-    elif snapshot.peerings is None and any(cidr.holds(client.address) for cidr in ranges):
+    elif snapshot.peerings is None and any(not vpn.gateway_id for vpn in _vpns_with(snapshot, client.address)):
         section = "VpcPeeringConnections"
     else:
         return ""
     has_site_route = any(not prefix.holds(hsm.address) for prefix in _site_prefixes(snapshot, client.address, hsm))
     return "" if has_site_route else section
+
+
+def _vpns_with(snapshot: Snapshot, address: Address) -> list[ClientVpn]:
+    vpns = snapshot.client_vpns.values()
+    return [vpn for vpn in vpns if vpn.cidr and vpn.cidr.holds(address) and vpn.state != "deleted"]
 
 
 def _reply_route(snapshot: Snapshot, address: Address, hsm: Endpoint) -> RouteChoice | None:
