@@ -59,10 +59,12 @@ class MetricMirror:
             minute = last_minute.replace(tzinfo=UTC).timestamp()
             measurements = [earlier for earlier in measurements if earlier.minute < minute]
             current = self._sampler.measure_all(minute)
-            if any(datum.namespace == NAMESPACE and datum.timestamp < last_minute for datum in backend.metric_data):
-                measurements += self._before_failure(current)
+            before_failure = self._before_failure(current)
+            if not before_failure:
+                self._last_idle_measurements = current
+            elif any(datum.namespace == NAMESPACE and datum.timestamp < last_minute for datum in backend.metric_data):
+                measurements += before_failure
             measurements += current
-            self._last_idle_measurements = current
         replaces_all = not self._sampler.is_regular
         replaced_minutes = {_to_naive_utc(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}
         backend.metric_data[:] = [
@@ -76,7 +78,7 @@ class MetricMirror:
         )
 
     def _before_failure(self, current: Sequence[MinuteSample]) -> list[MinuteSample]:
-        """Return the measurements that `current` replaces, moved to the minute before, if an HSM has failed since.
+        """Return this minute's last measurements before an HSM failed, moved to the minute before; empty if none did.
 
         Otherwise that HSM would lose its last counts, and older ones could bring back a gap that has closed.
         """

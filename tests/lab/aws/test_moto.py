@@ -247,13 +247,16 @@ def test_a_failed_hsm_does_not_fall_back_to_an_older_count(aws: EmulatedAws, min
     cloudwatch = aws.client("cloudwatch")
     cluster_id = active(aws, aws.client())
     hsm_id = cluster(aws.client(), cluster_id)["Hsms"][0]["HsmId"]
+    other_id = add_hsm(aws.client(), cluster_id, ZONES[1])["HsmId"]
+    cluster(aws.client(), cluster_id)
     now = time.time()
     for minutes in minutes_ago:
         aws.metric_time = now - minutes * 60
         aws.processes.objects = 8 - minutes
         values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id)
-    aws.processes.states[hsm_id] = ProcessState.DEAD
-    assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
+    for failed_id in (hsm_id, other_id):
+        aws.processes.states[failed_id] = ProcessState.DEAD
+        assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
 
 
 def test_a_metric_with_values_of_several_minutes_is_listed_once(aws: EmulatedAws) -> None:
