@@ -121,7 +121,7 @@ class ServiceHostStep:
                 self._delete_backup(self.change.before)
                 raise OperationFailed(error.what, error.why, error.hint) from error
             was_running = self.change.running or started_meanwhile
-            hint = self._roll_back(touched_service=touched_service, was_running=was_running, is_resumed=is_rolling_back)
+            hint = self._roll_back(touched_service=touched_service, was_running=was_running)
             raise OperationFailed(error.what, error.why, hint) from error
         return STARTED_MEANWHILE if started_meanwhile else {}
 
@@ -319,7 +319,7 @@ class ServiceHostStep:
         if (after := self.change.after) and after.product in SERVERS:
             required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
 
-    def _roll_back(self, *, touched_service: bool, was_running: bool, is_resumed: bool) -> str:
+    def _roll_back(self, *, touched_service: bool, was_running: bool) -> str:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
         change = self.change
         integration = self.change.integration
@@ -328,9 +328,10 @@ class ServiceHostStep:
         try:
             self._restore_token()
             if touched_service:
-                if is_resumed and was_running and change.before:
-                    # The password may have changed meanwhile, and a starting service would try it until it is locked.
-                    self._run_commands(configuration_tests(change.before))
+                if was_running and change.before:
+                    # The restored PIN may be outdated, and a starting service would try it until its user is locked.
+                    with redact_token_values(self.connection, self.host, change.before):
+                        self._run_commands(configuration_tests(change.before))
                 self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"

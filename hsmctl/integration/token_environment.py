@@ -44,8 +44,8 @@ def redact_token_values(connection: Connection, host: ServiceHost, integration: 
 
     A value is redacted for as long as a `Secret` holds it, which is why the list is kept until the end.
     """
-    values = known_values(connection, host, integration)
-    secrets = [Secret(values[name]) for name in integration.token_variables if name in values]
+    sources = (stored_values(host, integration), configured_values(connection, integration), integration.variables)
+    secrets = [Secret(values[name]) for values in sources for name in integration.token_variables if name in values]
     yield
     secrets.clear()
 

@@ -191,14 +191,6 @@ def test_a_resumed_rollback_tests_no_pin_that_the_server_will_not_use(world, is_
     assert world.host.ran[-1] == f"systemctl {verb} nginx"
 
 
-def test_an_uninterrupted_rollback_restarts_the_server_without_another_test(world) -> None:
-    world.do(APPLY)
-    world.host.ran.clear()
-    world.host.refuses = "handshake"
-    world.do("integration apply web --listen 8443 --confirm p1-web", 5)
-    assert world.host.ran.count("nginx -t") == 2  # in its own step, and before the first restart
-
-
 def test_a_rollback_of_the_writing_goes_on_although_the_record_is_back(world) -> None:
     resume = interrupt(world, APPLY)
     (backup,) = (path for path, file in world.host.files.items() if isinstance(file, dict))

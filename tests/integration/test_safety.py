@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 from support.integration.service_world import BARE
 
+from hsmctl.base.errors import Conflict
 from hsmctl.integration.rules.host import HostFile
 from hsmctl.integration.rules.plain_text import format_assignment, openssl_value, parse_assignments
 
@@ -137,6 +138,20 @@ def test_a_value_that_a_failing_program_writes_is_hidden(world) -> None:
     world.host.refuses, world.host.complaint = "nginx -t", "no login with marker"
     assert "no login with •••" in world.do(APPLY, 5).err
     assert "marker" not in str(world.journal.written)
+
+
+@pytest.mark.parametrize("variable", ["VENDOR", "OTHER"])
+def test_an_earlier_value_that_a_rollback_brings_back_is_hidden(world, variable) -> None:
+    def fail_handshake_and_next_test(_):
+        world.host.refuses = "nginx -t"
+        raise Conflict("the TLS handshake failed")
+
+    with_token(world, environment={"VENDOR": "marker"})
+    world.do(APPLY)
+    with_token(world, environment={variable: "another value"})
+    world.host.handshakes = fail_handshake_and_next_test
+    world.host.complaint = "no login with marker"
+    assert "no login with •••" in world.do("integration apply web --confirm p1-web", 5).err
 
 
 @pytest.mark.parametrize("command", ["integration apply web", REMOVE])
