@@ -335,6 +335,8 @@ class ServiceHostStep:
                 self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"
+            if touched_service:
+                hint += "; if it runs, it may still use the new settings: fix the cause and run the command again"
         self._delete_backup(change.before)
         return hint
 

@@ -176,7 +176,9 @@ def test_a_resumed_rollback_does_not_start_a_server_whose_pin_is_now_refused(wor
     resume = interrupt_rollback(world, "integration apply web --listen 8443", "handshake")
     world.host.refuses = "nginx -t"
     world.host.ran.clear()
-    assert "the service may be down: nginx -t failed" in world.do(resume, 5).err
+    ran = world.do(resume, 5)
+    assert "the service may be down: nginx -t failed" in ran.err
+    assert "may still use the new settings" in ran.err
     assert world.host.ran == ["nginx -t"]
 
 
