@@ -12,7 +12,7 @@ configuration) or PROVED (reached by a probe).
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from hsmctl.screens.state.mark_rank import rank
@@ -227,10 +227,6 @@ class Reachability:
         if self.failed_requests:
             text += f" {pluralize(self.failed_requests, 'request')} to AWS failed."
         return text
-
-    def with_answer(self, client: str, hsm: str, answer: Answer) -> Reachability:
-        """Add a probe result."""
-        return replace(self, answers={**self.answers, (client, hsm): answer})
 
 
 def failed_paths(answers: Answers) -> set[tuple[str, str]]:

@@ -504,7 +504,7 @@ class NetScreen(ClusterBaseScreen):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
                     answers = {**answers, (pair.client, pair.target.hsm_id): answer}
-                    self._reachability = self._reachability.with_answer(pair.client, pair.target.hsm_id, answer)
+                self._reachability = replace(self._reachability, answers=answers)
                 self._redraw_matrix()
         except HsmctlError as error:
             self.warn(error_text(error))
