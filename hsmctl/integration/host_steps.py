@@ -30,6 +30,7 @@ from hsmctl.integration.rules.files import (
     parts_of,
 )
 from hsmctl.integration.rules.finding import bad, required
+from hsmctl.integration.rules.host import HostFile
 from hsmctl.integration.rules.host_commands import (
     HostCommand,
     configuration_tests,
@@ -249,7 +250,7 @@ class ServiceHostStep:
         A resumed operation can reach another machine of the same name, or find that another operator has changed the
         integration.
 
-        A rollback on a full disk leaves no markers. They are assumed if the earlier record is back after the writing.
+        A rollback may have left no markers. They are assumed if the earlier record is back after the writing.
         """
         change = self.change
         integration = self.change.integration
@@ -335,8 +336,7 @@ class ServiceHostStep:
                 self._run_commands(service_commands(integration, "restart" if was_running else "stop"))
         except Conflict as error:
             hint = f"the previous files were restored, but the service may be down: {error}"
-            if touched_service:
-                hint += "; if it runs, it may still use the new settings: fix the cause and run the command again"
+            hint += ". It may still use the new settings. Fix the cause and run the command again"
         self._delete_backup(change.before)
         return hint
 
@@ -355,13 +355,12 @@ class ServiceHostStep:
         files = self.host.files
         marker = self._rollback_marker
         host_files = files.read([*self.change.paths, marker])
-        pin_file = host_files.get(marker) or host_files.get(integration.path("pin"))
-        pin = pin_file.content if pin_file else ""
-        markers = [OwnFile(path=marker, topic="PIN", content=pin, mode=0o600)]
-        if touched_service:
-            markers.insert(0, OwnFile(path=self._service_marker, topic="service"))
-        with suppress(Conflict):  # a full disk must not prevent the rollback
-            files.write({file.path: file for file in markers})
+        pin = host_files.get(marker, HostFile()).content or host_files.get(integration.path("pin"), HostFile()).content
+        if marker not in host_files:
+            markers = (self._service_marker, marker) if touched_service else (marker,)
+            with suppress(Conflict):  # a full disk must not prevent the rollback, and may still take empty files
+                files.write({path: OwnFile(path=path, topic="rollback") for path in markers})
+                files.write({marker: OwnFile(path=marker, topic="PIN", content=pin, mode=0o600)})
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
         # The paths must keep the positions that they had in `save`; an empty one is skipped.
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)

@@ -213,6 +213,23 @@ def test_a_full_disk_does_not_prevent_a_rollback(world) -> None:
     assert PIN not in world.host.files
 
 
+def test_the_interrupted_rollback_of_a_repair_is_finished_although_the_disk_was_full(world) -> None:
+    write = world.host.files.write
+
+    def write_only_empty_files(changes):
+        if any(file.content for file in changes.values()):
+            raise Conflict("writing files failed", "No space left on device")
+        write(changes)
+
+    world.do(APPLY)
+    world.host.files[PIN] = HostFile("the earlier PIN", 0o400)
+    resume = interrupt(world, "integration apply web", 3)
+    world.host.files.write = write_only_empty_files
+    resume = interrupt_rollback(world, resume, "nginx -t")
+    world.host.files.write = write
+    assert "the previous files were restored" in world.do(resume, 5).err
+
+
 def test_a_server_that_ran_all_along_is_not_said_to_have_been_started(world) -> None:
     assert "since the plan" not in world.do(APPLY).out
 
