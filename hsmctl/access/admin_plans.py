@@ -19,7 +19,7 @@ from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import spare_warnings
 from hsmctl.host.rules.user import Role
 from hsmctl.host.session_check import change_obstacles
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole

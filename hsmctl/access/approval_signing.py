@@ -13,7 +13,7 @@ from hsmctl.cluster.io.approval_bundle import FileBundles
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, KEY_USAGE, ApprovalBundle
 from hsmctl.host.rules.user import Role, check_name
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 
 
 class ApprovalSigner(Service):

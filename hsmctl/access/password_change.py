@@ -51,7 +51,7 @@ from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.user import HsmUser, Role
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.history import OldPassword, source_text
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords, place_uses

@@ -26,7 +26,7 @@ from hsmctl.host.approval import AdminAccess, SigningKey
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role, find
-from hsmctl.key.admins import AdminAction, Admins
+from hsmctl.key.admin_login.admins import AdminAction, Admins
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.token.login import Login
 from hsmctl.token.rules.login_advice import reset_command

@@ -25,7 +25,7 @@ from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
 from hsmctl.host.rules.user import HsmUser, Role, find
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession

@@ -51,7 +51,7 @@ from hsmctl.host.rules.user import (
     find,
     with_retired,
 )
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion

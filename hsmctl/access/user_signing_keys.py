@@ -44,7 +44,7 @@ from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.quorum import registration_command
 from hsmctl.host.rules.user import ENABLED, INCONSISTENT, HsmUser, Role, UserDefect, find
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords
 
 if TYPE_CHECKING:

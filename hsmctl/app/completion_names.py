@@ -27,7 +27,7 @@ from hsmctl.base.settings.loader import LAB, config_path, folders, read
 from hsmctl.base.text_format import printable, short_label
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.cli.session import Session
-from hsmctl.key.keys import Keys
+from hsmctl.key.finding.listing import Keys
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.state.io.key_names import stored_key_names
 from hsmctl.token.rules.key import text

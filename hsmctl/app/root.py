@@ -119,7 +119,7 @@ MODULES: Mapping[str, str] = {
     "quorum": "hsmctl.access.commands.quorum",
     "mtls": "hsmctl.access.commands.mtls",
     "client": "hsmctl.access.commands.client",
-    "login": "hsmctl.key.commands.login",
+    "login": "hsmctl.access.commands.login",
     "iam": "hsmctl.cluster.commands.iam",
     "ui": "hsmctl.app.commands.ui",
     "lab": "hsmctl.lab_client.commands.lab",

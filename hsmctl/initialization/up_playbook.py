@@ -51,7 +51,7 @@ from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, ca_file_checks, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.state.rules.observation import Topic

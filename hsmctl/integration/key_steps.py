@@ -28,13 +28,13 @@ from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, name_of
-from hsmctl.key.certificate_issuer import CertificateIssuer
-from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
+from hsmctl.key.using.certificate_issuer import CertificateIssuer
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import CertificateSubject
 from hsmctl.token.rules.key_name import KeyName, choose

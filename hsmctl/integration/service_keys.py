@@ -26,12 +26,12 @@ from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
-from hsmctl.key.certificates import KeyCertificates
+from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.finding.key_references import KeyReferences
+from hsmctl.key.finding.listing import Keys
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.key_references import KeyReferences
-from hsmctl.key.keys import Keys
-from hsmctl.key.labels import LabelChecks
 from hsmctl.key.rules.labels import future_keys
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
-from hsmctl.key.change import KeyChange
-from hsmctl.key.copy import KeyCopy
-from hsmctl.key.replication import KeyReplication
-from hsmctl.key.replication_check import ReplicationCheck
-from hsmctl.key.rotation import KeyRotation
-from hsmctl.key.share import KeyShare
-from hsmctl.key.trust import KeyTrust
+from hsmctl.key.changing.change import KeyChange
+from hsmctl.key.changing.rotate import KeyRotation
+from hsmctl.key.changing.share import KeyShare
+from hsmctl.key.changing.trust import KeyTrust
+from hsmctl.key.copying.copy import KeyCopy
+from hsmctl.key.copying.replicate import KeyReplication
+from hsmctl.key.creating.wait_step import ReplicationCheck
 
 
 class KeyPlaybook(Service):

@@ -24,10 +24,10 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.connection import Service
+from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
-from hsmctl.key.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
 from hsmctl.kms.keys import KEY_ID, KmsKeyInputs, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction

@@ -22,7 +22,7 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.key import KmsKey, KmsOrigin, key_reference

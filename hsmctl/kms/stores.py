@@ -37,7 +37,7 @@ from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import FULL, KMS_USER, Role
 from hsmctl.host.session_check import change_obstacles
-from hsmctl.key.admins import AdminAction, Admins
+from hsmctl.key.admin_login.admins import AdminAction, Admins
 from hsmctl.kms.io.stores import AwsStoreChanges
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules import preflight

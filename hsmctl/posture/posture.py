@@ -36,7 +36,7 @@ from hsmctl.cluster.rules.past_drills import last_drill_if_failed
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.key.all_keys import AllKeyListings
+from hsmctl.key.finding.all_users import AllKeyListings
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.lint import LintOptions, LintResult
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts

@@ -35,9 +35,9 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
-from hsmctl.key.all_keys import AllKeyListings, merge_reported_keys, visible_keys
-from hsmctl.key.cluster_keys import only_match
-from hsmctl.key.keys import Keys, ReplicaListing
+from hsmctl.key.finding.all_users import AllKeyListings, merge_reported_keys, visible_keys
+from hsmctl.key.finding.cli_reports import only_match
+from hsmctl.key.finding.listing import Keys, ReplicaListing
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import KeyOrigins, ages_of

@@ -92,7 +92,7 @@ OTHER_READERS = (
     "hsmctl/app/completion_names.py",
     "hsmctl/initialization/cluster_up.py",
     "hsmctl/integration/inspection.py",
-    "hsmctl/key/existing_keys.py",
+    "hsmctl/key/creating/if_missing.py",
     "hsmctl/kms/existing.py",
 )
 

@@ -19,7 +19,7 @@ from hsmctl.base.errors import PinRefused, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind
 from hsmctl.change.rules.operation import StepState, new_operation
 from hsmctl.cluster.change_preconditions import admin_uses
-from hsmctl.key.replication import KeyReplication, Replication
+from hsmctl.key.copying.replicate import KeyReplication, Replication
 
 NEW = "horse-41x-battery"
 

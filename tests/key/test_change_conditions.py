@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict, Interrupted, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.change import ChangeScope, KeyChange
+from hsmctl.key.changing.change import ChangeScope, KeyChange
 from hsmctl.key.rules.key_age import KeyOrigin
 from hsmctl.key.rules.kms_keys import check_no_backing_key
 from hsmctl.key.rules.restorable import backup_warnings

@@ -12,7 +12,7 @@ from support.world import FakeToken, FakeTokens, aes, connected
 
 from hsmctl.base.errors import Conflict, DeviceError
 from hsmctl.change.rules.operation import StepResults
-from hsmctl.key.copy import KeyCopy
+from hsmctl.key.copying.copy import KeyCopy
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.copy_rules import CopyEnd, copy_step
 from hsmctl.token.login import Login

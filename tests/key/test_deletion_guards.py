@@ -17,8 +17,8 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.storage import Hold
-from hsmctl.key.change import ChangeScope, KeyChange
-from hsmctl.key.rotation import replacement_spec
+from hsmctl.key.changing.change import ChangeScope, KeyChange
+from hsmctl.key.changing.rotate import replacement_spec
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.login import Login
 from hsmctl.token.replicas import lab_replicas

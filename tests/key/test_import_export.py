@@ -13,11 +13,11 @@ from support.world import aes, connected
 
 from hsmctl.base.errors import DeviceError
 from hsmctl.base.secret import Secret
-from hsmctl.key.import_export import KeyImportExport
+from hsmctl.key.creating.importing import KeyImportExport
+from hsmctl.key.creating.wrap_unwrap import KeyWrapping
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.wrap_options import WrapOptions
-from hsmctl.key.wrapping import KeyWrapping
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, KeyKind

@@ -19,9 +19,9 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.change import ChangeScope, KeyChange
-from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.rotation import KeyRotation
+from hsmctl.key.changing.change import ChangeScope, KeyChange
+from hsmctl.key.changing.rotate import KeyRotation
+from hsmctl.key.finding.sync_problems import KeyProblems
 from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.state.remember import remember_deletion, store
 from hsmctl.state.rules.observation import Observation, Scope, Sighting, keys_of

@@ -11,7 +11,7 @@ from support import world
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable
-from hsmctl.key.keys import Keys, ReplicaListing
+from hsmctl.key.finding.listing import Keys, ReplicaListing
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.replica_check import ReplicaChecks

@@ -12,8 +12,8 @@ from support.world import CLUSTER, HSMS, World, aes
 
 from hsmctl.base.errors import Conflict, DeviceError, ExitCode, UsageError
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.cluster_keys import ClusterKeys
-from hsmctl.key.new_key_access import NewKeyAccess
+from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
+from hsmctl.key.finding.cli_reports import ClusterKeys
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess, parse_access
 from hsmctl.token.rules.key import KeyKind, KeySpec

@@ -11,7 +11,7 @@ from hsmctl.base.errors import DeviceError, ExitCode
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.labels import public_label_like
 from hsmctl.key.rules.ssh_agent_messages import parse_request, with_length
-from hsmctl.key.ssh_agent import SshAgents
+from hsmctl.key.using.ssh_agent import SshAgents
 from hsmctl.token.rules.key_name import KeyName
 
 

@@ -13,7 +13,7 @@ from support.world import MemoryJournal, aes, connected
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
-from hsmctl.key.transport_keys import TransportKeys, mechanism_for_token, parse_wrapped_file, wrapped_file
+from hsmctl.key.creating.transport_keys import TransportKeys, mechanism_for_token, parse_wrapped_file, wrapped_file
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key

@@ -21,7 +21,7 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.creation_checks import Quota
-from hsmctl.key.signing_keys import SigningKeyOpener
+from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
 from hsmctl.recovery.io.manifest_files import SignedManifest
 
 BEFORE_CREATION, BEFORE_COMPARISON = 4, 22

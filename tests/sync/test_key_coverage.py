@@ -17,7 +17,7 @@ from hsmctl.base.errors import ExitCode, Partial, PinRefused
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.replication_check import ReplicationCheck, replication_check
+from hsmctl.key.creating.wait_step import ReplicationCheck, replication_check
 from hsmctl.sync.canary import LABEL
 from hsmctl.sync.key_coverage import KeyCoverage
 from hsmctl.token.rules.key import Identity, ObjectClass

@@ -32,7 +32,7 @@ from hsmctl.host.rules.client_check import Component, judge_release
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER, Role
 from hsmctl.integration.rules.oracle import MASTER_KEY
-from hsmctl.key.admins import Admins
+from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing

@@ -25,8 +25,8 @@ from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
 from hsmctl.connection import Connection, Service
 from hsmctl.initialization.authority import Authority
 from hsmctl.initialization.io.ca_folder import SoftwareAuthority
-from hsmctl.key.certificates import KeyCertificates
-from hsmctl.key.token_ca import TokenAuthority
+from hsmctl.initialization.token_ca import TokenAuthority
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key_name import KeyName
 
 CaChoice = Mapping[str, str]

@@ -72,7 +72,7 @@ def check_access(choice: TokenChoice, access: KeyAccess, label: bytes, *, allow_
     """
     if not access.users:
         return
-    from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
+    from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess  # slow to import, and rarely needed
 
     service = choice.session.connection.use(NewKeyAccess)
     for warning in service.check(choice.single_token()[0], access, label, allow_duplicate=allow_duplicate):
@@ -83,7 +83,7 @@ def grant_access(choice: TokenChoice, key: Key, access: KeyAccess) -> KeySharing
     """Share a new key or pair, and return what the cluster then reports; None if no sharing was asked for."""
     if not access.users:
         return None
-    from hsmctl.key.new_key_access import NewKeyAccess  # slow to import, and rarely needed
+    from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess  # slow to import, and rarely needed
 
     return KeySharing.of(choice.session.connection.use(NewKeyAccess).share(choice.single_token()[0], key, access))
 

@@ -18,9 +18,9 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.benchmark import KeyBenchmark
 from hsmctl.key.commands.import_export import check_change_allowed
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.using.benchmark import KeyBenchmark
 from hsmctl.token.rules.benchmarks import BENCHES, Bench, percentile
 from hsmctl.token.rules.mechanism import Speed
 from hsmctl.token.rules.transport_name import is_software

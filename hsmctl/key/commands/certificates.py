@@ -23,7 +23,6 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.certificates import KeyCertificates
 from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return, written_view
@@ -36,11 +35,12 @@ from hsmctl.key.commands.import_export import (
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
-from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate
-from hsmctl.key.import_export import KeyImportExport
+from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
+from hsmctl.key.creating.importing import KeyImportExport
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName

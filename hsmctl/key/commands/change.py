@@ -41,18 +41,18 @@ from hsmctl.host.bundle_file import BUNDLE
 from hsmctl.host.rules.key_place import normalize_key_place
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
-from hsmctl.key.change import LAST_UNWRAPPER_WAIVER, ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.changing.change import LAST_UNWRAPPER_WAIVER, ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.changing.rotate import KeyRotation
+from hsmctl.key.changing.share import KeyShare
+from hsmctl.key.changing.trust import TRUSTED, KeyTrust
 from hsmctl.key.commands.key_filter import KeyFilter
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
-from hsmctl.key.copy import KeyCopy
-from hsmctl.key.existing_keys import check_no_duplicate
-from hsmctl.key.replication import KeyLeftOut, KeyReplication, Replication
-from hsmctl.key.rotation import KeyRotation
+from hsmctl.key.copying.copy import KeyCopy
+from hsmctl.key.copying.replicate import KeyLeftOut, KeyReplication, Replication
+from hsmctl.key.creating.if_missing import check_no_duplicate
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.key.rules.share_checks import NEEDS_APPROVALS, SharingWanted
-from hsmctl.key.share import KeyShare
-from hsmctl.key.trust import TRUSTED, KeyTrust
 from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName, choose

@@ -12,7 +12,7 @@ from typing import Concatenate, ParamSpec
 
 from hsmctl.base.errors import HsmctlError, Partial
 from hsmctl.cli.session import Session
-from hsmctl.key.creation import follow_creation
+from hsmctl.key.creating.interruption import follow_creation
 from hsmctl.token.rules.key import Key
 
 P = ParamSpec("P")

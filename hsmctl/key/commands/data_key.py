@@ -27,7 +27,7 @@ from hsmctl.key.commands.encrypt import aad_option
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import NEW_PATH, parse_hex
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.encryption import KeyEncryption
+from hsmctl.key.using.encryption import KeyEncryption
 
 _STDOUT_ARGUMENT = "-"
 

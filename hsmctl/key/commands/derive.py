@@ -33,9 +33,9 @@ from hsmctl.key.commands.token_options import (
     with_token_options,
 )
 from hsmctl.key.commands.unused_options import warn_if_typed
-from hsmctl.key.derive import KeyDerive
+from hsmctl.key.creating.derive import KeyDerive
+from hsmctl.key.finding.listing import Keys
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.keys import Keys
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.sync.key_coverage import KeyPresence

@@ -23,8 +23,8 @@ from hsmctl.key.commands.file_input import read_parts, streaming_time_limit
 from hsmctl.key.commands.file_output import NEW_PATH, SECRET_PATH, DataMade, data_view, parse_hex, write_pieces
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
-from hsmctl.key.encryption import KeyEncryption
 from hsmctl.key.rules.algorithm_options import LONGEST_IV, CipherOptions
+from hsmctl.key.using.encryption import KeyEncryption
 from hsmctl.token.rules.algorithms import ENCRYPTION, GCM_IV_BYTES, HASHES
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)

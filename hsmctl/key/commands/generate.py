@@ -24,7 +24,7 @@ from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
-from hsmctl.key.keys import CreatedKeys, Keys
+from hsmctl.key.finding.listing import CreatedKeys, Keys
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
@@ -137,7 +137,7 @@ def generate_key(
         connection = session.connection
         existing: tuple[Key, ...] = ()
         if if_missing:
-            from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate  # slow to import
+            from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate  # slow to import
 
             check_no_duplicate(allow_duplicate=allow_duplicate)
             existing = connection.use(ExistingKeys).find_generated(replicas, spec, access, with_id=bool(key_id))

@@ -36,14 +36,14 @@ from hsmctl.key.commands.generate import (
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
-from hsmctl.key.existing_keys import ExistingKeys, check_no_duplicate
-from hsmctl.key.exporting import KeyExport
-from hsmctl.key.import_export import KeyImportExport
+from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
+from hsmctl.key.creating.importing import KeyImportExport
+from hsmctl.key.finding.listing import Keys
 from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
-from hsmctl.key.keys import Keys
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.using.exporting import KeyExport
 from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported

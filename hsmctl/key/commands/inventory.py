@@ -26,11 +26,11 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.all_keys import AllKeyListings
-from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings
 from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.key_table import KeyRow, key_rows
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.finding.all_users import AllKeyListings
+from hsmctl.key.finding.cli_reports import keys_on_some_hsms, missing_on_hsm_warnings
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.sync.rules.key_scope import KeyScope
 

@@ -18,13 +18,13 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import details
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.certificate_issuer import CertificateIssuer
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.io.certificates import is_signed_with_eddsa
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
+from hsmctl.key.using.certificate_issuer import CertificateIssuer
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import CertificateFacts
 

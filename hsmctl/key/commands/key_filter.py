@@ -187,7 +187,7 @@ class KeyFilter:
         names = [condition.name for condition in self._conditions if condition.name in REPORTED]
         if not names:
             return [None] * len(keys)
-        from hsmctl.key.cluster_keys import ClusterKeys, only_match  # slow to import, and rarely needed
+        from hsmctl.key.finding.cli_reports import ClusterKeys, only_match  # slow to import, and rarely needed
         from hsmctl.key.rules.lint_rules import Doubt
 
         if isinstance(reported, Doubt):

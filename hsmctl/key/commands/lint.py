@@ -27,9 +27,9 @@ from hsmctl.cli.table import wrap_words
 from hsmctl.cli.time_limit import interrupt_after
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
-from hsmctl.key.all_keys import AllKeyListings
 from hsmctl.key.commands.key_table import key_row
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.key.finding.all_users import AllKeyListings
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.key_age import parse_periods

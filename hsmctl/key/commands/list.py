@@ -31,8 +31,8 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint_cell, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
-from hsmctl.key.key_problems import KeyProblems
-from hsmctl.key.keys import Keys
+from hsmctl.key.finding.listing import Keys
+from hsmctl.key.finding.sync_problems import KeyProblems
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
@@ -230,7 +230,7 @@ def _show_first_pages(choice: TokenChoice, error: TimedOut, query: str, sort: st
 
     Raises `error` again if no key was read, or if there is a filter, which needs the whole list.
     """
-    from hsmctl.key.keys_so_far import keys_so_far  # slow to import, and rarely needed
+    from hsmctl.key.finding.partial_listing import keys_so_far  # slow to import, and rarely needed
 
     keys = sorted(keys_so_far(current_activity()), key=_SORTS[sort])
     if not keys or query.strip():
@@ -343,7 +343,7 @@ def _describe_key(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, Key
         return replicas[0], *_describe_through_cli(choice, replicas[0], name)
     choice.note_answer(replica)
     if replica.cluster_id and matched.key_type:
-        from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a token does not need it
+        from hsmctl.key.finding.cli_reports import ClusterKeys  # slow to import; a token does not need it
 
         try:
             (report,) = choice.session.connection.use(ClusterKeys).reports(replica, [matched], choice.seconds)
@@ -368,7 +368,7 @@ def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
 
 def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
     """Describe a key of a cluster whose client hosts have no PKCS#11 library."""
-    from hsmctl.key.cluster_keys import ClusterKeys, public_values
+    from hsmctl.key.finding.cli_reports import ClusterKeys, public_values
 
     with choice.session.connection.use(ClusterKeys).source(replica, choice.seconds) as source:
         search = KeySearch(source)
@@ -408,7 +408,7 @@ def _add_sync_and_sharing(
     if reports is None or isinstance(reports, Doubt):
         return list_result
     # slow to import
-    from hsmctl.key.cluster_keys import keys_on_some_hsms, missing_on_hsm_warnings, only_match, with_references
+    from hsmctl.key.finding.cli_reports import keys_on_some_hsms, missing_on_hsm_warnings, only_match, with_references
 
     shown_uris = {row.uri for row in document.keys}
     uris = {key: row.uri for key, row in rows if row.uri in shown_uris}
@@ -512,7 +512,7 @@ def _add_cli_reports(choice: TokenChoice, listed: _UnfilteredListing) -> _Unfilt
 
     Keys that the answering HSM lacks are added too, unless the operator asked for that HSM with --on.
     """
-    from hsmctl.key.cluster_keys import ClusterKeys  # slow to import; a plain list does not need it
+    from hsmctl.key.finding.cli_reports import ClusterKeys  # slow to import; a plain list does not need it
 
     try:
         reported = choice.session.connection.use(ClusterKeys).list_with_reports(listed.replica, choice.seconds)
@@ -552,14 +552,16 @@ def _keys_of_one_user(choice: TokenChoice) -> _UnfilteredListing:
     read_users = None
     # An implied token is a cluster that is reached through a client host, without an entry in the settings.
     if replicas and replicas[0].is_implied:
-        from hsmctl.key.key_owners import KeyOwners  # slow to import, and a token of this machine does not need it
+        from hsmctl.key.finding.other_owners import (
+            KeyOwners,  # slow to import, and a token of this machine does not need it
+        )
 
         connection.logins.get(replicas[0])  # prompt for the password before the other thread can print
         read_users = connection.use(KeyOwners).prefetch_users(replicas[0].cluster_id)
     read_counts = None
     # `names_aws`: the context names a cluster, account, region or profile, so AWS can be asked.
     if replicas and replicas[0].cluster_id and (replicas[0].is_implied or names_aws(connection.context)):
-        from hsmctl.key.count_gap import CountGapWarnings  # slow to import, and a token does not need it
+        from hsmctl.key.finding.count_gap import CountGapWarnings  # slow to import, and a token does not need it
 
         read_counts = connection.use(CountGapWarnings).read_ahead(replicas[0].cluster_id)
     listing = connection.use(Keys).list_or_ask_cli(replicas, seconds=choice.seconds, skip_unreadable=True)
@@ -599,7 +601,7 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Un
     all objects were readable and no needed user's listing failed. A user whose password is not stored was never tried,
     and so is a gap but no failure.
     """
-    from hsmctl.key.all_keys import AllKeyListings  # slow to import, and a plain list does not need it
+    from hsmctl.key.finding.all_users import AllKeyListings  # slow to import, and a plain list does not need it
 
     listings = choice.session.connection.use(AllKeyListings)
     all_keys = listings.list(choice.replicas(), seconds=choice.seconds, may_prompt=True)

@@ -31,7 +31,7 @@ from hsmctl.key.commands.file_output import NEW_PATH
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.rules.algorithm_options import SignatureOptions
-from hsmctl.key.signatures import KeySignatures
+from hsmctl.key.using.signatures import KeySignatures
 from hsmctl.token.rules.algorithms import HASHES, SIGNING
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import name_in_result
@@ -195,7 +195,7 @@ def _sign(
     seconds = streaming_time_limit(file, choice.seconds)
     parts = read_parts(file, seconds)
     if bundle:
-        from hsmctl.key.approved_signatures import ApprovedSignatures  # slow to import, and rarely needed
+        from hsmctl.key.using.approved_signatures import ApprovedSignatures  # slow to import, and rarely needed
 
         signatures = session.connection.use(ApprovedSignatures)
         signed = wait_with_progress(session, signatures.sign(replicas, name, parts, options, bundle, seconds=seconds))

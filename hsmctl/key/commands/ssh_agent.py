@@ -28,7 +28,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.io.agent_socket import AgentSocket, agent_socket
 from hsmctl.key.rules.ssh_agent_messages import FAILURE, ListRequest, SignRequest, keys_message, parse_request
-from hsmctl.key.ssh_agent import SshAgents, SshSigner
+from hsmctl.key.using.ssh_agent import SshAgents, SshSigner
 
 _POLL_SECONDS = 0.05
 _ENDING_SIGNALS = (signal.SIGTERM, signal.SIGHUP)

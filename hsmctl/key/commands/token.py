@@ -16,7 +16,7 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View, list_view
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
-from hsmctl.key.refusals import check_session_keys
+from hsmctl.key.token_errors import check_session_keys
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.mechanism import MechanismInfo, TokenFacts, Tried
 from hsmctl.token.rules.pkcs11_uri import Uri

@@ -96,7 +96,7 @@ class TokenChoice:
         """Parse the name of a key; a key-reference is looked up with cloudhsm-cli."""
         name = KeyName.parse(text)
         if name.reference:
-            from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
+            from hsmctl.key.finding.key_references import KeyReferences  # slow to import, and rarely needed
 
             name = self.session.connection.use(KeyReferences).resolve(self.replicas(), name, self.seconds)
         name = replace(name, belong_to_others=functools.partial(self._belong_to_others, name.uri))
@@ -104,7 +104,7 @@ class TokenChoice:
         return name
 
     def _belong_to_others(self, uri: Uri, keys: Sequence[Key]) -> bool:
-        from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
+        from hsmctl.key.finding.key_references import KeyReferences  # slow to import, and rarely needed
 
         return self.session.connection.use(KeyReferences).belong_to_others(self.replicas(uri)[0], keys)
 
@@ -114,7 +114,7 @@ class TokenChoice:
         try:
             yield
         except DeviceError as error:
-            from hsmctl.key.cluster_keys import QUORUM_REFUSALS, ClusterKeys
+            from hsmctl.key.finding.cli_reports import QUORUM_REFUSALS, ClusterKeys
 
             if error.ckr in QUORUM_REFUSALS:
                 keys = self.session.connection.use(ClusterKeys)
@@ -146,7 +146,7 @@ class TokenChoice:
         replica = self.single_token(error.name.uri)[0]
         if error.keys[0].reference or not (replica.cluster_id and connection.host_names(replica.cluster_id)):
             return error
-        from hsmctl.key.key_references import KeyReferences  # slow to import, and rarely needed
+        from hsmctl.key.finding.key_references import KeyReferences  # slow to import, and rarely needed
 
         return AmbiguousName(error.name, connection.use(KeyReferences).add_to(replica, error.keys, self.seconds))
 
@@ -156,7 +156,7 @@ class TokenChoice:
         replicas = self.replicas(error.name.uri)
         if not replicas or not replicas[0].cluster_id or not connection.host_names(replicas[0].cluster_id):
             return None
-        from hsmctl.key.key_owners import KeyOwners  # slow to import, and rarely needed
+        from hsmctl.key.finding.other_owners import KeyOwners  # slow to import, and rarely needed
 
         owners, not_searched, is_inconsistent = connection.use(KeyOwners).search(replicas[0], error.name, self.seconds)
         if is_inconsistent:

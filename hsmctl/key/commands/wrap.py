@@ -36,10 +36,10 @@ from hsmctl.key.commands.import_export import (
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
+from hsmctl.key.creating.wrap_unwrap import KeyWrapping, WrappedKey, public_digest
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.wrap_options import RSA_WRAPS, WRAPS, WrapOptions
-from hsmctl.key.wrapping import KeyWrapping, WrappedKey, public_digest
 from hsmctl.token.rules.key import KeyKind, MaterialKind
 
 _FILE = click.Path(dir_okay=False, allow_dash=True)

@@ -1,7 +1,7 @@
 """Compares the rights that a key has with those that it should have.
 
 *Rights* are the boolean attributes that permit something: uses such as sign, and values such as extractable=true or
-sensitive=false. Some tokens ignore parts of a template, so `new_keys.py` removes the `excess_rights` from every new
+sensitive=false. Some tokens ignore parts of a template, so hsmctl removes the `excess_rights` from every new
 key. Copies and rotations use `restrictions_of` to pass an original's restrictions on.
 """
 

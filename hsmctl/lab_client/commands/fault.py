@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 import click
 
+from hsmctl.access.refused_logins import RefusedLogins
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
@@ -23,7 +24,6 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
-from hsmctl.key.refused_logins import RefusedLogins
 from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.lab_client.values import LabFault, LabFaultKind
 

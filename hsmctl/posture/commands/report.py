@@ -169,7 +169,7 @@ def _sign_report(session: Session, data: bytes, key: str) -> _ReportSignature:
     Raises:
         HsmctlError: the key cannot be used.
     """
-    from hsmctl.key.signing_keys import SigningKeyOpener
+    from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
     from hsmctl.posture.io.detached_signature import key_fingerprint
 
     signing_key = session.connection.use(SigningKeyOpener).open(

@@ -112,7 +112,7 @@ def manifest(session: Session, cluster: str | None, key: str, copy: Path | None,
     is refused. It has the keys of every crypto user whose password is stored; exit code 6 if one of them could not
     log in.
     """
-    from hsmctl.key.signing_keys import SigningKeyOpener
+    from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
     from hsmctl.recovery.manifests import Manifests
 
     session.check_account()

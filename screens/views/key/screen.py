@@ -61,9 +61,9 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.row_filter import Filter, FilterTerm
 from hsmctl.base.text_format import and_more, clock_time, pluralize
-from hsmctl.key.all_keys import visible_keys
-from hsmctl.key.keys import ReplicaListing
-from hsmctl.key.keys_so_far import keys_so_far
+from hsmctl.key.finding.all_users import visible_keys
+from hsmctl.key.finding.listing import ReplicaListing
+from hsmctl.key.finding.partial_listing import keys_so_far
 from hsmctl.key.rules.key_conditions import (
     PROPERTIES,
     KeyFacts,

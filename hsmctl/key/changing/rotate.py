@@ -1,0 +1,710 @@
+"""Plans and runs `key rotate`, which creates a key with an old key's type, size, uses, users and quorum.
+
+A normal rotation (`KeyRotation.plan`) creates the key under a new label, checks that every HSM has it, shares it, and
+optionally disables the old key. A rotation *in place* (--rename-old, `plan_in_place`) ends with the new key under the
+old label: with `--rename-old sign-2024`, the label `sign` then finds the new key, and `sign-2024` the old one.
+
+The new key's id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second
+one. Steps that create or rename the new key return its URI as the result "made".
+
+PKCS#11 does not keep labels unique, so they are checked in three ways. `_free_label_checks` searches the token, which
+on a cluster shows only one HSM. `LabelChecks` asks cloudhsm-cli for keys that only some HSMs have. While the plan runs,
+a *claim* in a step's inputs makes the step fail if an unrelated key has taken the label in the meantime.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
+from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
+from hsmctl.base.polling import Wait
+from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Reader, Runner, check_preconditions
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.precondition import BY_HAND
+from hsmctl.connection import Service
+from hsmctl.host.rules.user import find
+from hsmctl.key.changing.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
+from hsmctl.key.changing.share import only_report
+from hsmctl.key.creating.excess_rights import restrict_to_spec
+from hsmctl.key.creating.labels import LabelChecks, warn_of_unchecked
+from hsmctl.key.creating.shared_labels import SharedLabels
+from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
+from hsmctl.key.creating.wait_step import DISABLING, replication_check
+from hsmctl.key.finding.cli_reports import ClusterKeys, report_by_reference
+from hsmctl.key.finding.listing import Keys
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import (
+    ChangeInputs,
+    KeyAction,
+    TokenInputs,
+    access_of_step,
+    allows_duplicate,
+    attributes_of_inputs,
+    create_step,
+    identity_after,
+    key_inputs,
+    key_of_inputs,
+    new_identities,
+    spec_of_inputs,
+    with_label_checks,
+)
+from hsmctl.key.rules.cli_key_words import generate_words
+from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
+from hsmctl.key.rules.labels import future_keys, label_conflicts, public_label_like
+from hsmctl.key.rules.rights import restrictions_of
+from hsmctl.key.rules.rotation_checks import (
+    SAME_USERS,
+    FreeLabelsInputs,
+    SameUsersInputs,
+    access_like,
+    still_same_users,
+    unmet_for_rotation,
+)
+from hsmctl.key.rules.share_checks import ShareInputs, user_check
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key_name import KeyName, unique_label
+from hsmctl.token.rules.key_pairs import group_of
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+_KINDS = {
+    "RSA": KeyKind.RSA,
+    "EC": KeyKind.EC,
+    "AES": KeyKind.AES,
+    "GENERIC": KeyKind.GENERIC,
+    "EDWARDS": KeyKind.ED25519,
+}
+_MATCHING_PUBLIC_USE = {"sign": "verify", "decrypt": "encrypt", "unwrap": "wrap"}
+_ROTATABLE = (ObjectClass.SECRET, ObjectClass.PRIVATE)
+_ACCESS_UNKNOWN_WARNING = "the old key's sharing and quorum cannot be read, so the new key has neither"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Access:
+    """The users and quorum that the new key gets, with the plan's preconditions and warnings about them."""
+
+    reference: str = ""
+    """The old key's key-reference; empty if cloudhsm-cli was not asked."""
+    wanted: KeyAccess = OWNER_ONLY
+    preconditions: tuple[Precondition, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class _LabelClaim(Inputs):
+    """The label that a rotation gives its new key, and which keys may have it meanwhile."""
+
+    claimed_label: str = ""
+    """The label in hex; empty in steps that do not check it, and in the plans of earlier versions."""
+    allowed_ids: tuple[str, ...] = ()
+    """The ids, as `0x` and hex, of the new key and of the objects that had the label when the plan was made."""
+
+
+class KeyRotation(Service):
+    """Plans and runs rotations.
+
+    `scope.replicas` are the HSMs or tokens to try in turn, and `seconds` is the time limit for each reading of keys
+    while the plan is made.
+    """
+
+    def plan(
+        self, scope: ChangeScope, name: KeyName, label: str, *, disable: bool, seconds: float, old_label: str = ""
+    ) -> Plan:
+        """Plan to create a replacement key with `label`, check that every HSM has it, and share it.
+
+        The old key is read from the first replica that answers, and its users and quorum from cloudhsm-cli. The new key
+        is shared with the same users; of a pair, only the private key is shared. `LabelChecks` is asked only if all
+        other preconditions are met, and not for the temporary label of a rotation in place.
+
+        With `disable`, the steps that disable the old key come last. If its users could be read, those steps first
+        check that each of them has the new key, because the old one may have been shared since. Without `disable`, the
+        plan's last warning gives the command that disables the old key later.
+
+        Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
+
+        Args:
+            name: Selects the old key, which must be a secret or private key.
+            disable: Also disable the old key at the end.
+            old_label: For a rotation in place, the label that the old key will get; `label` is then only temporary.
+        """
+
+        def read_old_key(
+            replica: Replica, token: Token
+        ) -> tuple[Replica, Mapping[str, str], Key, KeySpec, list[Key], str]:
+            """Read what the plan needs while the token is open.
+
+            Returns the replica, the step inputs that identify its token, the old key, the new key's specification, the
+            objects with its labels, and the old key's name for a later `key disable`.
+            """
+            key = find_one(token, name, _ROTATABLE, replica.name)
+            spec = replacement_spec(token, key, label)
+            holders = KeySearch.for_token(token).find_labels(identity.label for identity in new_identities(spec))
+            inputs = self.use(PlannedTokens).inputs(replica, token)
+            return replica, inputs, key, spec, holders, _name_to_type(token, key, name)
+
+        opener = self.connection.token_opener
+        replica, token_inputs, old_key, spec, holders, old_name = opener.read(scope.replicas, seconds, read_old_key)
+        identities = new_identities(spec)
+        new_keys = future_keys(identities)
+        _check_has_use(old_key, old_name)
+        if disable:
+            _check_modifiable([old_key], "disabled", "leave out --disable-old")
+        label_checks = _free_label_checks(replica, new_keys, holders, "--label", allow_duplicate=scope.allow_duplicate)
+        added_label = "" if scope.allow_duplicate else old_label or label
+        access = self._read_access(replica, old_key, added_label, seconds)
+        if access.wanted.has_quorum:
+            generate_words(spec, access.wanted)  # refuses a type or label that cloudhsm-cli is not given
+        allowed_ids = [spec.key_id, *(holder.identity.key_id for holder in holders)]
+        create = _add_label_claim(create_step(spec, old_key, token_inputs, access.wanted), spec.label, allowed_ids)
+        (create,) = with_label_checks([create], allow_duplicate=scope.allow_duplicate)
+        (shared_identity,) = (identity for identity in identities if identity.object_class is not ObjectClass.PUBLIC)
+        share_steps = [_share_step(shared_identity, user, token_inputs) for user in access.wanted.users]
+        # If `needed_for` names a later step, the replication check stops the plan unless every HSM is known to have
+        # the new key.
+        needed_for = None
+        if disable:
+            needed_for = DISABLING
+        elif share_steps:
+            needed_for = "share the new key"
+        steps = (create, *replication_check(new_keys, replica, scope.cluster_id, needed_for), *share_steps)
+        preconditions = (*label_checks, *access.preconditions)
+        if not (old_label or scope.allow_duplicate) and all(check.met for check in preconditions):
+            preconditions += self.use(LabelChecks).preconditions(replica, new_keys, holders)
+        preconditions = self._mark_unconfirmed_labels(replica, label_checks, preconditions)
+        if disable:
+            disabling = self._plan_disabling(scope, old_key, seconds)
+            same_users = []
+            if access.reference:
+                same_users.append(_same_users_precondition(access.reference, spec, token_inputs))
+            last_steps = (replace(step, preconditions=(*step.preconditions, *same_users)) for step in disabling.steps)
+            plan = replace(
+                disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
+            )
+        else:
+            warning = f"the old key is not changed. When all programs use {label}: " + Command(
+                "key disable", old_name, cluster=SAME_CLUSTER
+            )
+            if access.wanted.has_quorum:
+                warning += " --bundle approve.json"
+            plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
+        title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
+        return replace(
+            plan, title=title, warnings=(*access.warnings, *_trust_warnings(old_key, old_label, label), *plan.warnings)
+        )
+
+    def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
+        """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
+
+        The plan has three phases. First the new key is created and shared under a temporary label (`rotation`). Then it
+        gets the old key's label (`take_over`); a new public key gets that of the old public key, if there is one. Last
+        the old key, its public key and its certificates are renamed (`retiring`). In this order the label always finds
+        a key.
+
+        The first step of each phase checks that no unrelated key has the label. The first step of the second phase also
+        checks that the old objects' future labels are still free (`still_free`), because otherwise the third phase
+        would fail and leave two keys under one label.
+
+        Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
+
+        Raises UsageError if one of the labels cannot be passed to cloudhsm-cli.
+        """
+        another_label = "give the new key another label: " + Command(
+            "key rotate", name.text, cluster=SAME_CLUSTER, options={"--label": Blank("NEW")}
+        )
+
+        def read_old_labels(replica: Replica, token: Token) -> tuple[Replica, dict[Key, bytes], list[Key]]:
+            """Return each old object's future label, and the objects with one of their present or future labels."""
+            key = find_one(token, name, _ROTATABLE, replica.name)
+            if not key.identity.label:
+                raise UsageError(f"cannot rotate {key.title}", "it has no label for the new key to take", another_label)
+            search = KeySearch.for_token(token)
+            search.find_related([key])
+            retired = _retired_labels(key, search.keys, old_label.encode(errors="surrogateescape"))
+            return replica, retired, search.find_labels([*(old.identity.label for old in retired), *retired.values()])
+
+        replica, future_labels, holders = self.connection.token_opener.read(scope.replicas, seconds, read_old_labels)
+        # CloudHSM's library renames certificates, whatever it says about this attribute.
+        _check_modifiable(
+            (key for key in future_labels if key.key_type or not replica.cluster_id), "renamed", another_label
+        )
+        retired_keys = future_keys(key.identity._replace(label=label) for key, label in future_labels.items())
+        label_checks = _free_label_checks(
+            replica, retired_keys, holders, "--rename-old", allow_duplicate=scope.allow_duplicate
+        )
+        if not old_label:
+            # An empty label has failed its check, so this raises.
+            label_checks[0].check()
+        temporary = f"hsmctl-rotating-{secrets.token_hex(4)}"
+        rotation = self.plan(scope, name, temporary, disable=False, seconds=seconds, old_label=old_label)
+        renamings = [
+            self._plan_renaming(scope, future_labels, label, seconds) for label in dict.fromkeys(future_labels.values())
+        ]
+        create = rotation.steps[0]
+        present_labels = {key.identity.object_class: key.identity.label for key in future_labels if key.identity.label}
+        # The first entry is the private or secret key.
+        old_identity = next(iter(future_labels)).identity
+        identities = new_identities(spec_of_inputs(create.inputs))
+        new_labels = {
+            identity: present_labels.get(identity.object_class, old_identity.label) for identity in identities
+        }
+        take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
+        still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in future_labels.values()})))
+        if not scope.allow_duplicate:
+            take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
+        try:
+            for label in new_labels.values():
+                check_can_rename_to(scope.replicas[0], label)
+        except UsageError as error:
+            raise UsageError(
+                f"the new key cannot take over the label {old_identity}", error.why, another_label
+            ) from error
+        preconditions = [*label_checks, *rotation.preconditions]
+        for renaming in renamings:
+            known = {(check.what, check.holds) for check in preconditions}
+            preconditions += [check for check in renaming.preconditions if (check.what, check.holds) not in known]
+        if not scope.allow_duplicate and all(check.met for check in preconditions):
+            renamed = future_keys(identity._replace(label=label) for identity, label in new_labels.items())
+            staying = list((Counter(holders) - Counter(future_labels.keys())).elements())
+            fix = "first rename that object, or use --allow-duplicate"
+            preconditions += self.use(LabelChecks).preconditions(replica, renamed, staying, fix=fix)
+        warning = (
+            f"what the old key encrypted, wrapped or signed then needs {old_label}, "
+            "and its certificates do not fit the new key; during the last steps, the label finds both keys"
+        )
+        # Checked again after the new key has the label: of two rotations at once, at least one then sees the other.
+        allowed_ids = [*(holder.identity.key_id for holder in holders), spec_of_inputs(create.inputs).key_id]
+        retiring = [step for renaming in renamings for step in renaming.steps]
+        phases = (rotation.steps, take_over, retiring)
+        claiming_phases = [
+            (*(_add_label_claim(step, old_identity.label, allowed_ids) for step in phase[:1]), *phase[1:])
+            for phase in phases
+        ]
+        return replace(
+            rotation,
+            title=self.use(PlannedTokens).title(
+                f"rotate {old_identity} and rename the old key to {old_label}", scope.replicas[0]
+            ),
+            steps=tuple(step for phase in claiming_phases for step in phase),
+            preconditions=self._mark_unconfirmed_labels(scope.replicas[0], label_checks, preconditions),
+            warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
+        )
+
+    def _mark_unconfirmed_labels(
+        self, replica: Replica, label_checks: Sequence[Precondition], checks: Sequence[Precondition]
+    ) -> tuple[Precondition, ...]:
+        """Return `checks`, with the passed `label_checks` marked unknown unless cloudhsm-cli confirmed them.
+
+        On a cluster those checks rest on the listing of one HSM. They count as confirmed if there is a client host and
+        no check is failed or unknown, because `LabelChecks` has then found nothing. A token without a cluster needs no
+        confirmation. A marked check still holds, so it does not stop the plan.
+        """
+        is_doubted = any(check.unknown or not check.holds for check in checks)
+        if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
+            return tuple(checks)
+        why = "known only of the HSM that answered"
+        return tuple(
+            replace(check, unknown=True, why=why) if check in label_checks and check.holds else check
+            for check in checks
+        )
+
+    def _plan_renaming(self, scope: ChangeScope, retired: Mapping[Key, bytes], label: bytes, seconds: float) -> Plan:
+        """Plan to rename those old objects whose future label, according to `retired`, is `label`."""
+
+        def choose(keys: Sequence[Key]) -> list[Key]:
+            return [key for key in retired if retired[key] == label and key in keys]
+
+        names = [KeyName.parse(uri_of(key.identity)) for key in retired]
+        plan = self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
+        return _without_commands_to_type(plan)
+
+    def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
+        def choose(keys: Sequence[Key]) -> list[Key]:
+            return [old] if old in keys else []
+
+        return _without_commands_to_type(self.use(KeyChange).plan_disable(scope, choose, seconds=seconds))
+
+    def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
+        """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
+
+        PKCS#11 does not show these. Without a cluster or a client host, the new key therefore gets neither, with a
+        warning unless the token does not look like CloudHSM. If cloudhsm-cli fails, the result has a failed
+        precondition.
+
+        Otherwise the logged-in user will own the new key, and the old key's other users, including its owner, get it
+        shared. The HSMs must agree on the old key's quorum and users (`unmet_for_rotation`). Each user must be a
+        crypto user on all HSMs.
+
+        Args:
+            added_label: The label that the rotation adds to those users' keys; none of them may have it already.
+        """
+        if not replica.cluster_id:
+            if "cloudhsm" in replica.address:
+                return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + set_token_cluster(replica.name),))
+            return _Access()
+        if not self.connection.host_names(replica.cluster_id):
+            return _Access(warnings=(f"{_ACCESS_UNKNOWN_WARNING}: " + ADD_CLIENT,))
+        try:
+            with self.use(ClusterKeys).session(replica, seconds) as (console, session):
+                report = only_report(session, old)
+                hsm_users = console.users()
+        except HsmctlError as error:
+            what = f"the new key gets the sharing and quorum of {old.identity}"
+            unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)
+            return _Access(preconditions=(unread,))
+        owner = self.connection.logins.get(replica).user.lower()
+        wanted = access_like(report, owner)
+        preconditions = list(unmet_for_rotation(report))
+        preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
+        labels = {user: [added_label] for user in wanted.users}
+        clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
+        preconditions += clashes.failures
+        warnings = list(clashes.warnings)
+        if report.owners and owner not in report.owners:
+            warnings.append(f"{old.identity} belongs to {', '.join(report.owners)}; the new key will belong to {owner}")
+        return _Access(
+            reference=report.reference, wanted=wanted, preconditions=tuple(preconditions), warnings=tuple(warnings)
+        )
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The functions that perform each kind of step.
+
+        `before` is called when the step starts, and `run` makes the change. On resume, `look` returns the results of an
+        interrupted step, or None if it has not happened. `uses` names the tokens and settings that the step needs.
+        """
+        making = Runner(
+            run=self._create_key,
+            look=self._results_if_created,
+            before=self._check_claim,
+            uses=token_uses,
+            impact=Impact.NONE,
+            to_finish=finish_by_sync_check,
+        )
+        renaming = Runner(
+            run=self._rename,
+            look=self._results_if_renamed,
+            before=self._check_claim,
+            uses=change_uses,
+            impact=Impact.THROUGH_CLI,
+            to_finish=finish_by_sync_check,
+        )
+        changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
+        return {
+            KeyAction.MAKE_KEY: making,
+            KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI, to_finish=None),
+            KeyAction.RENAME_NEW_KEY: renaming,
+            KeyAction.CHANGE_KEY: changing,
+        }
+
+    @property
+    def readers(self) -> Mapping[str, Reader]:
+        """The function that checks, before the old key is disabled, that all its users have the new one."""
+        return {SAME_USERS: self._recheck_same_users}
+
+    def _recheck_same_users(self, planned: Precondition, results: StepResults) -> Precondition:
+        inputs = SameUsersInputs.of(planned.inputs)
+        replica = self.use(PlannedTokens).replica(planned.inputs, results.get("cluster_id"))
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
+            old = report_by_reference(session, inputs.old_reference)
+            new_keys, _ = session.keys({"class": old.object_class, "id": f"0x{inputs.new_id}"})
+        if not new_keys:
+            raise Conflict(
+                "the new key no longer exists",
+                "cloudhsm-cli does not list it",
+                Command("key list", cluster=SAME_CLUSTER),
+            )
+        return still_same_users(planned, old, new_keys[0])
+
+    def _check_claim(self, step: Step, results: StepResults) -> StepResults:
+        """Refuse to go on if another key has got the label that this rotation gives its new key."""
+        claim = _LabelClaim.of(step.inputs)
+        if not claim.claimed_label:
+            return {}
+        label = bytes.fromhex(claim.claimed_label)
+        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
+            holders = token.objects.find({"label": label})
+        for holder in holders:
+            if holder.identity.object_class in _ROTATABLE and _id_text(holder.identity.key_id) not in claim.allowed_ids:
+                why = f"{uri_of(holder.identity)} is new since this plan was made, as after another rotation"
+                listing = Command("key list", cluster=SAME_CLUSTER)
+                fix = "see which keys have the label, and abandon this operation if it is open: " + listing
+                raise Conflict(f"another key has got the label {text(label)}", why, fix)
+        return {}
+
+    def _create_key(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Create the new key, yielding a progress text first. A key with a quorum is also shared here.
+
+        The claim is checked again afterwards, to notice another rotation that has created a key at the same time.
+        """
+        spec = spec_of_inputs(step.inputs)
+        yield f"creating {text(spec.label)}"
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
+            replicas = [replica]
+        access = access_of_step(step)
+        created = self.use(Keys).generate(
+            replicas, spec, seconds=seconds_left(), access=access, allow_duplicate=allows_duplicate(step)
+        )
+        if access.has_quorum:
+            self.use(NewKeyAccess).share(replicas[0], created.keys[0], access)
+        try:
+            self._check_claim(step, results)
+        except Conflict as error:  # the step has changed something, so it must not count as refused
+            raise Partial(error.what, error.why, error.hint) from error
+        return {"made": uri_of(new_identities(spec)[0])}
+
+    def _results_if_created(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted creation if the key exists, or else None.
+
+        An existing key has its rights checked and is recorded in the journal.
+        """
+        spec = spec_of_inputs(step.inputs)
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+            namesakes = token.objects.find({"id": spec.key_id})
+            created = [key for key in namesakes if key.identity in new_identities(spec)]
+            # Programs can have used the key since the operation was interrupted, so it is never deleted here.
+            if len(restrict_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
+                return None
+        self._check_claim(step, results)
+        self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
+        return {"made": uri_of(new_identities(spec)[0])}
+
+    def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Plan and run the renaming of the new key, whose fingerprint and reference were unknown until now."""
+        identity = key_of_inputs(step.inputs).identity
+        with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+            self._check_still_free(step, replica, token)
+            bundle = ChangeInputs.of(step.inputs).bundle or ""
+            cluster_id = replica.cluster_id or None
+            names = [KeyName.parse(uri_of(identity))]
+            scope = ChangeScope(
+                replicas=(replica,),
+                cluster_id=cluster_id,
+                account="",
+                region="",
+                names=names,
+                bundle=bundle,
+                allow_duplicate=True,  # the old key still has the label
+            )
+        changes = self.use(KeyChange)
+        plan = changes.plan_set(
+            scope,
+            lambda keys: [key for key in keys if key.identity == identity],
+            attributes_of_inputs(step.inputs),
+            seconds=seconds_left(),
+        )
+        check_preconditions(plan)
+        warn_of_unchecked(plan.preconditions)
+        yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
+        return self._rename_results(step)
+
+    def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:
+        """Refuse to move the label if the old key's future label has been taken, as after a long interruption."""
+        labels = [*map(bytes.fromhex, FreeLabelsInputs.of(step.inputs).free_labels)]
+        if not labels:
+            return
+        holders = KeySearch.for_token(token).find_labels(labels)
+        retired = (Identity(ObjectClass.SECRET, b"", label) for label in labels)
+        taking_over = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        checks = self.use(LabelChecks).preconditions(replica, future_keys([*retired, taking_over]), holders)
+        for check in checks:
+            replace(check, fix="rename that key and resume the operation, or abandon it").check()
+        warn_of_unchecked(checks)
+
+    def _results_if_renamed(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted renaming if the object has its new label, or else None."""
+        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
+            namesakes = token.objects.find({"label": renamed.label, "id": renamed.key_id})
+        if any(key.identity == renamed for key in namesakes):
+            return self._rename_results(step)
+        return None
+
+    def _rename_results(self, step: Step) -> StepResults:
+        renamed = identity_after(key_of_inputs(step.inputs).identity, attributes_of_inputs(step.inputs))
+        if renamed.object_class is ObjectClass.PUBLIC:
+            return {}
+        return {"made": uri_of(renamed)}
+
+
+def _add_label_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
+    """Return the step with the check that only keys with these ids have this label."""
+    claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_text, allowed_ids)))
+    return replace(step, inputs={**step.inputs, **claim.stored()})
+
+
+def _id_text(key_id: bytes) -> str:
+    """Return an id as `0x` and hex, so that an empty id is not stored as an empty string."""
+    return f"0x{key_id.hex()}"
+
+
+def _free_label_checks(
+    replica: Replica, new: Sequence[Key], holders: Sequence[Key], option: str, *, allow_duplicate: bool
+) -> list[Precondition]:
+    """Return a precondition for each label of `new`: that it is valid, and that no unrelated object has it."""
+    fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
+    conflicts = {failure.key_label: failure.why for failure in label_conflicts(new, holders, replica.name)}
+    checks = []
+    for label in dict.fromkeys(key.identity.label for key in new):
+        why = ""
+        if not 0 < len(label) <= LONGEST_LABEL:
+            why = f"a label has 1 to {LONGEST_LABEL} bytes"
+        elif allow_duplicate:
+            continue
+        elif text(label) in conflicts:
+            why = f"it is already in use; {conflicts[text(label)]}"
+        what = f"the label {text(label)} is free"
+        checks.append(
+            Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
+        )
+    return checks
+
+
+def _check_has_use(old: Key, old_name: str) -> None:
+    """Refuse to rotate a key that permits nothing, because the new key gets the same uses."""
+    if old.attributes.isdisjoint(USES):
+        is_pair = old.identity.object_class is ObjectClass.PRIVATE
+        enable = Command("key enable", old_name, cluster=SAME_CLUSTER, options={"--pair": is_pair})
+        fix = "enable it for the rotation, and disable it again afterwards: " + enable
+        raise Conflict(f"cannot rotate {old.title}", "no permitted uses are left, so the new key would have none", fix)
+
+
+def _check_modifiable(old_objects: Iterable[Key], change: str, fix: str) -> None:
+    """Refuse a rotation whose last steps the token would refuse; `change` is `renamed` or `disabled`."""
+    for key in old_objects:
+        if "modifiable" in restrictions_of(key):
+            raise Conflict(f"{key.identity.object_class} {key.title} cannot be {change}", "it is not modifiable", fix)
+
+
+def _trust_warnings(old: Key, old_label: str, label: str) -> tuple[str, ...]:
+    """Warn that a new key is never trusted; the labels are those of `KeyRotation.plan`."""
+    if "trusted" not in old.attributes:
+        return ()
+    trust = Command("key set", old.title if old_label else label, "trusted=true", cluster=SAME_CLUSTER)
+    return (f"{old.title} is trusted, but the new key is not until an admin runs: " + trust,)
+
+
+def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:
+    """Return the labels that a replaced key, its public key and its certificates get; the key comes first."""
+    labels = dict.fromkeys((key, *certificates_named_like(key, keys)), label)
+    for half in group_of(key, keys).public:
+        labels[half] = public_label_like(key.identity.label, half.identity.label, label)
+    return labels
+
+
+def _name_to_type(token: Token, key: Key, name: KeyName) -> str:
+    """Return the key's name in a command: its label if that is unique, else its key-reference or URI."""
+    label = ""
+    if key.identity.label:
+        label = unique_label(key, token.objects.find({"label": key.identity.label}))
+    return label or key.reference or uri_to_type(key.identity, name.uri.fingerprint)
+
+
+def _rename_step(create: Step, identity: Identity, label: bytes, bundle: str) -> Step:
+    """Return a step that renames an object of the step `create`."""
+    inputs = {
+        **key_inputs(Key(identity=identity, key_type="")),
+        **TokenInputs.at(create.inputs).stored_as("on"),
+        **ChangeInputs(bundle=bundle or None).stored(),
+        "set:label": label.hex(),
+    }
+    says = f"rename {identity.object_class} {identity} to {text(label)}"
+    return Step(action=KeyAction.RENAME_NEW_KEY, says=says, inputs=inputs)
+
+
+def _same_users_precondition(old_reference: str, spec: KeySpec, token_inputs: Mapping[str, str]) -> Precondition:
+    return Precondition(
+        key=SAME_USERS,
+        what="every user of the old key gets the new one",
+        problem="a user of the old key lacks the new one",
+        holds=True,
+        unknown=True,
+        why="still to be checked, before the old key is disabled",
+        inputs={**token_inputs, **SameUsersInputs(old_reference=old_reference, new_id=spec.key_id.hex()).stored()},
+    )
+
+
+def _share_step(identity: Identity, user: str, token_inputs: Mapping[str, str]) -> Step:
+    return Step(
+        action=KeyAction.SHARE_KEY,
+        says=f"share {identity.object_class} {identity} with {user}",
+        inputs={**token_inputs, **ShareInputs.for_new_key(identity, user).stored()},
+    )
+
+
+def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
+    """Return the specification of a key's replacement.
+
+    Raises:
+        Conflict: hsmctl cannot create a key of this type or size.
+    """
+    kind = KeyKind.X25519 if key.curve == "X25519" else _KINDS.get(key.key_type)
+    size = key.curve or str(key.bits or "")
+    if kind is None or size not in SIZES[kind]:
+        algorithm = key.algorithm if kind else key.key_type
+        why = f"hsmctl cannot create {algorithm} keys"
+        raise Conflict(
+            f"cannot rotate {key.identity}",
+            why,
+            "create another type of key: "
+            + Command("key generate", Blank("TYPE"), cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
+        )
+    new_label = label.encode(errors="surrogateescape")
+    halves: Sequence[Key] = ()
+    if kind in PAIRED:
+        halves = pair_of(token, key).public
+    public_label = b""
+    if halves and halves[0].identity.label not in (b"", key.identity.label):
+        public_label = public_label_like(key.identity.label, halves[0].identity.label, new_label)
+    return KeySpec(
+        kind=kind,
+        size=size,
+        label=new_label,
+        public_label=public_label,
+        key_id=secrets.token_bytes(8),
+        extractable="extractable" in key.attributes,
+        attributes=_replacement_attributes(key, halves, kind),
+    )
+
+
+def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
+    """Return the uses and restrictions of a key and of its public key.
+
+    The result has the attributes under "secret", or under "private" and "public". If exactly one public key is known,
+    the new one gets its rights. Otherwise it gets the counterpart of each private use, such as verify for sign,
+    provided that all `halves` have that counterpart.
+
+    Args:
+        halves: The public keys that may belong to `key`; there can be none or several.
+    """
+    rights = _rights(key)
+    if kind not in PAIRED:
+        return {"secret": rights}
+    if len(halves) == 1:
+        return {"private": rights, "public": _rights(halves[0])}
+    public_uses = (other for use, other in _MATCHING_PUBLIC_USE.items() if use in rights)
+    public = {use: True for use in public_uses if all(use in half.attributes for half in halves)}
+    return {"private": rights, "public": public}
+
+
+def _rights(key: Key) -> dict[str, bool]:
+    return {**{use: True for use in USES if use in key.attributes}, **restrictions_of(key)}
+
+
+def _without_commands_to_type(retiring: Plan) -> Plan:
+    """Return the plan that retires the old key, without the advice to do that by hand: no new key would exist yet."""
+    fix = "rotate with --label alone; key rename and key disable then print the commands to type"
+    checks = (replace(check, fix=fix) if BY_HAND in check.inputs else check for check in retiring.preconditions)
+    return replace(retiring, preconditions=tuple(checks))

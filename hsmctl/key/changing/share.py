@@ -1,0 +1,258 @@
+"""Plans and runs `key share` and `key unshare`, which change the crypto users who can use a cluster's keys.
+
+PKCS#11 has no sharing, so every step logs in to cloudhsm-cli as the key's owner. A plan has one step for each key and
+user. A step collects quorum approvals if the key needs them, and then confirms the change in the key's report.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import Conflict, Partial, UsageError, after_change
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import pluralize, printable
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.approvals import ApprovalRequest, Approvals
+from hsmctl.connection import Service
+from hsmctl.host.rules.cli_session_commands import sharing_line
+from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import HsmUser, Role, find
+from hsmctl.host.session_check import key_change_obstacles
+from hsmctl.key.changing.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.creating.shared_labels import LabelClashes, SharedLabels
+from hsmctl.key.finding.cli_reports import ClusterKeys, matching_reports, report_by_reference, reports_for
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.share_checks import (
+    ShareInputs,
+    SharingWanted,
+    is_as_wanted,
+    key_approvers,
+    key_checks,
+    user_check,
+)
+from hsmctl.key.rules.sharing import Reports
+from hsmctl.token.key_search import MOST_SEARCHES
+from hsmctl.token.rules.key import Key, ObjectClass
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_session import CliSession
+
+
+class KeyShare(Service):
+    """Plans and runs changes of who can use a key.
+
+    `scope.replicas` are the cluster's tokens or HSMs to try in turn, and `seconds` is the time limit for each reading
+    of keys while the plan is made.
+    """
+
+    def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
+        """Return the plan to share or unshare keys. Public keys are left out, because every crypto user can use them.
+
+        The preconditions concern each user and each key. Before sharing, the users' own
+        keys are searched for the same labels, but only if all other preconditions are met. If only public keys were
+        chosen, the plan is refused; if another user owns one of them, the error says that instead.
+
+        Raises UsageError if the token is not a cluster.
+
+        Raises Conflict if no private or secret key was chosen, one is not listed exactly once, or a user does not
+        exist.
+
+        Args:
+            choose: Selects the keys on the token.
+            wanted: The users, whether to share or unshare (`shared`), and the file for quorum approvals (`bundle`).
+        """
+        if scope.cluster_id is None:
+            why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
+            raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
+        replica, token, _, selected = self.use(KeyChange).select_keys(scope, choose, seconds)
+        owner = self.connection.logins.get(replica).user.lower()
+        shareable = [key for key in selected if key.identity.object_class is not ObjectClass.PUBLIC]
+        if not shareable:
+            for failure in self.use(KeyChange).owner_checks(replica, selected, seconds):
+                failure.check()
+            why = "every crypto user can use every public key"
+            raise Conflict(
+                f"cannot {wanted.verb} a public key",
+                why,
+                "name a private or secret key: " + Command("key list", cluster=SAME_CLUSTER),
+            )
+        with self.use(ClusterKeys).session(replica, seconds) as (console, session):
+            users = console.users()
+            listed = reports_for(session, shareable)
+            reports = [_single_report(key, listed) for key in shareable]
+            changes = (
+                (key, sharing_line(wanted.verb, key.reference, user))
+                for user in wanted.users
+                for key in reports
+                if not is_as_wanted(key, user, shared=wanted.shared)
+            )
+            host_obstacles = key_change_obstacles(console, owner, changes)
+        preconditions = tuple(_sharing_checks(reports, owner, wanted, users))
+        clashes = LabelClashes()
+        if wanted.shared and all(check.met for check in preconditions):
+            clashes = self._label_clashes(scope.cluster_id, reports, wanted.users)
+        steps = tuple(_sharing_step(key, user, wanted, token.inputs) for user in wanted.users for key in reports)
+        if len(shareable) == 1:
+            what = shareable[0].title
+        else:
+            what = pluralize(len(shareable), "key")
+        title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
+        plan = self.use(KeyChange).make_plan(
+            title, scope, replica, steps, (*preconditions, *clashes.failures, *host_obstacles), clashes.warnings
+        )
+        is_redundant = all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users for key in reports)
+        return replace(plan, is_redundant=is_redundant)
+
+    def _label_clashes(self, cluster_id: str, keys: Sequence[ReportedKey], users: Sequence[str]) -> LabelClashes:
+        labels = {user: {key.label for key in keys if user not in key.shared} for user in users}
+        fix = "first rename one of the two: " + Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER)
+        return self.use(SharedLabels).clashes(cluster_id, labels, fix)
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """For each kind of step: the functions that run it and that tell, on resume, whether it has happened."""
+        runner = Runner(
+            run=self._change_sharing,
+            look=self._results_if_done,
+            uses=_step_uses,
+            impact=Impact.THROUGH_CLI,
+            to_finish=finish_by_repeating,
+            checks=self._check_again,
+        )
+        return {KeyAction.SHARE_KEY: runner, KeyAction.UNSHARE_KEY: runner}
+
+    def _check_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        """Check the users, the keys and their labels again. A key that the plan has created is the owner's alone."""
+        changes = [ShareInputs.of(step.inputs) for step in steps]
+        names = tuple(dict.fromkeys(change.with_user for change in changes))
+        wanted = SharingWanted(users=names, shared=steps[0].action == KeyAction.SHARE_KEY, bundle=changes[0].bundle)
+        references = {change.reference for change in changes if change.reference}
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        owner = self.connection.logins.get(replica).user.lower()
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
+            users = console.users()
+            if len(references) > MOST_SEARCHES:
+                reports = [report for report in session.keys()[0] if report.reference in references]
+            else:
+                reports = [report_by_reference(session, reference) for reference in sorted(references)]
+        yield from _sharing_checks(reports, owner, wanted, users)
+        if wanted.shared:
+            yield from self._label_clashes(replica.cluster_id, reports, names).failures
+
+    def _change_sharing(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Share or unshare one key with one user, after collecting any approvals.
+
+        Nothing is done if the key is already shared with the user on every connected HSM or, to unshare, on none
+        (`is_as_wanted`). Otherwise the key's management quorum says how many approvals are needed; a value of 1 or less
+        means none. They are exchanged through the file `inputs.bundle`. Afterwards the key is read again, and Partial
+        is raised if an HSM lacks the change.
+
+        A quorum token is valid only in its session, so the session as a whole has no time limit.
+
+        The generator yields progress messages. It returns the step's results for later steps, which are always empty.
+        """
+        inputs = ShareInputs.of(step.inputs)
+        shared = step.action == KeyAction.SHARE_KEY
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        login = self.connection.logins.get(replica)
+        yield f"logging in as {login.user}"
+        with (
+            self.connection.console.open(replica.cluster_id) as console,
+            console.login(login, Role.CRYPTO_USER) as session,
+        ):
+            key = _report_for_step(session, inputs)
+            if is_as_wanted(key, inputs.with_user, shared=shared):
+                return {}
+            request = ApprovalRequest(
+                cluster_id=replica.cluster_id,
+                service=KEY_MANAGEMENT,
+                says=step.says,
+                asked_by=login.user,
+                path=inputs.bundle,
+                key_reference=key.reference,
+            )
+            needed = approvals(key.manage_quorum or 0)
+            approvers = key_approvers(key, console.users())
+            approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
+            change_sharing = session.share_key if shared else session.unshare_key
+            change_sharing(key.reference, inputs.with_user, approval)
+            with after_change(f"the sharing with {inputs.with_user} was changed"):
+                changed_key = report_by_reference(session, key.reference)
+            if not is_as_wanted(changed_key, inputs.with_user, shared=shared):
+                raise Partial(step.says, "the change is not on every HSM", "run the command again")
+        return {}
+
+    def _results_if_done(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return empty results if the key's sharing is already as the step wants it, or else None."""
+        inputs = ShareInputs.of(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+            key = _report_for_step(session, inputs)
+        if is_as_wanted(key, inputs.with_user, shared=step.action == KeyAction.SHARE_KEY):
+            return {}
+        return None
+
+
+def _sharing_checks(
+    keys: Sequence[ReportedKey], owner: str, wanted: SharingWanted, users: Sequence[HsmUser]
+) -> Iterator[Precondition]:
+    for name in wanted.users:
+        yield user_check(find(users, name), owner, shared=wanted.shared)
+    for key in keys:
+        yield from key_checks(key, owner, wanted, users)
+
+
+def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Mapping[str, str]) -> Step:
+    return Step(
+        action=KeyAction.SHARE_KEY if wanted.shared else KeyAction.UNSHARE_KEY,
+        says=f"{wanted.verb} {key.object_class} {printable(key.label)} ({key.reference}) with {user}",
+        inputs={**token, **ShareInputs(reference=key.reference, with_user=user, bundle=wanted.bundle).stored()},
+        group=f"{wanted.verb} {key.object_class} with {user}",
+        key_label=printable(key.label) or key.reference,
+    )
+
+
+def _step_uses(step: Step, results: StepResults) -> Uses:
+    """Return the token and the approval file that a step needs, so that a resumed operation can check them."""
+    return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
+
+
+def only_report(session: CliSession, key: Key) -> ReportedKey:
+    """Fetch cloudhsm-cli's report of a key.
+
+    Raises Conflict if cloudhsm-cli does not list the key exactly once.
+    """
+    return _single_report(key, reports_for(session, [key]))
+
+
+def _single_report(key: Key, listed: Reports) -> ReportedKey:
+    reports = matching_reports(key, listed)
+    if len(reports) != 1:
+        why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
+        raise Conflict(
+            f"cannot find {key.identity.object_class} {key.identity}",
+            why,
+            Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+        )
+    return reports[0]
+
+
+def _report_for_step(session: CliSession, inputs: ShareInputs) -> ReportedKey:
+    """Fetch the report of a step's key, normally by its key reference.
+
+    A key that an earlier step of the same plan creates had no reference when the plan was made. It is found by its
+    class, id and label (`new_identity`).
+    """
+    if identity := inputs.new_identity:
+        return only_report(session, Key(identity=identity, key_type=""))
+    return report_by_reference(session, inputs.reference)

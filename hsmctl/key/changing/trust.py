@@ -1,0 +1,177 @@
+"""Plans and runs `key set KEY trusted=…` on a cluster, where only an admin can change that attribute.
+
+A trusted key may wrap keys that have `wrap_with_trusted` (user guide, trusted keys). The crypto user finds the key and
+checks the result with cloudhsm-cli. The admin's session only names the key reference, because AWS does not say which
+attributes of a key an admin can read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import Conflict, Partial, after_change
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import printable
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact, finish_by_repeating
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.change_preconditions import admin_uses
+from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
+from hsmctl.host.rules.quorum import approvals
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL, Role
+from hsmctl.host.session_check import change_obstacles
+from hsmctl.key.admin_login.admins import Admins
+from hsmctl.key.changing.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.finding.cli_reports import ClusterKeys, report_by_reference
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.key import Key
+
+TRUSTED = "trusted"
+_SYNC_CHECK = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "login"})
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrustInputs(Inputs):
+    """The inputs of the step: the key reference, and the new value of `trusted` as "true" or "false"."""
+
+    reference: str
+    value: str
+
+
+class KeyTrust(Service):
+    """Plans and runs `key set KEY trusted=…` for a cluster.
+
+    `scope.replicas` are the cluster's tokens or HSMs to try in turn, and `seconds` is the time limit for each reading
+    of the key while the plan is made.
+    """
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The function that runs the step; an interrupted step is simply run again."""
+        return {
+            KeyAction.TRUST_KEY: Runner(
+                self._set_trusted,
+                lambda _, __: None,
+                uses=_step_uses,
+                secrets=self.use(Admins).secrets,
+                impact=Impact.THROUGH_CLI,
+                to_finish=finish_by_repeating,
+                checks=self._check_key_again,
+            )
+        }
+
+    def plan(
+        self, scope: ChangeScope, choose: ChooseKeys, access: AdminAccess, *, is_trusted: bool, seconds: float
+    ) -> Plan:
+        """Plan to set `trusted` of one key as the admin of `access`.
+
+        The plan has one step, whose inputs name the admin, the key and the token on which to read the result. It
+        requires that the key is suitable, and that the admin can log in. If hsmctl cannot run an admin's session on
+        that host, the refusal shows the command to type by hand.
+
+        Raises Conflict if no key matches, or cloudhsm-cli cannot tell it from another.
+
+        Args:
+            choose: Selects the key from the objects found on the token. Only its first result is changed.
+            access: The cluster, the client host and the admin who logs in.
+        """
+        changes = self.use(KeyChange)
+        replica, token, _keys, (key, *_) = changes.select_keys(scope, choose, seconds)
+        (report,) = self.use(ClusterKeys).reports(replica, [key], seconds)
+        if report is None:
+            why = "cloudhsm-cli lists no key with its class, id and label, or several"
+            raise Conflict(f"cannot change {key.title}", why, Command("key list", cluster=SAME_CLUSTER))
+        inputs = TrustInputs(reference=report.reference, value=str(is_trusted).lower())
+        manual_command = (
+            f"key set-attribute --filter key-reference={inputs.reference} --name {TRUSTED} --value {inputs.value}"
+        )
+        with self.connection.console.open(access.cluster_id, access.host) as console:
+            login_obstacles = change_obstacles(console, access.admin, Role.ADMIN, [manual_command])
+            login_obstacles += self.use(Admins).login_obstacles(access, console.users())
+        says = f"set trusted {inputs.value} of {key.identity.object_class} {key.title}, as {access.admin}"
+        step = access.step(KeyAction.TRUST_KEY, says, Effect.CHANGE, inputs)
+        step = replace(step, inputs={**token.inputs, **step.inputs})
+        preconditions = (*_key_obstacles(key, report, is_trusted=is_trusted), *login_obstacles)
+        warnings = tuple(_trust_warnings(key, is_trusted=is_trusted))
+        return changes.make_plan(f"change {key.title}", scope, replica, (step,), preconditions, warnings)
+
+    def _check_key_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        inputs = TrustInputs.of(steps[0].inputs)
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        with self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session):
+            report = report_by_reference(session, inputs.reference)
+        return _key_obstacles(as_key(report), report, is_trusted=inputs.value == "true")
+
+    def _set_trusted(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Set the attribute, and read it back as the crypto user.
+
+        Raises:
+            Partial: an HSM still has the other value.
+        """
+        inputs = TrustInputs.of(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        # Log in as the step's admin and run the command; None means that no quorum of admins has to approve it.
+        yield from self.use(Admins).act(
+            step, None, lambda session, _: session.set_attribute(inputs.reference, TRUSTED, inputs.value)
+        )
+        with (
+            after_change(f"{inputs.reference} was changed"),
+            self.use(ClusterKeys).session(replica, seconds_left()) as (_console, session),
+        ):
+            report = report_by_reference(session, inputs.reference)
+        if str(report.attributes.get(TRUSTED)).lower() != inputs.value or TRUSTED in report.differing:
+            raise Partial(f"trusted of {printable(report.label)}", "the new value is not on every HSM", _SYNC_CHECK)
+        return {}
+
+
+def _step_uses(step: Step, results: StepResults) -> Uses:
+    """Return the settings that the step depends on: those of the admin and those of the key's token."""
+    for_admin = admin_uses(step, results)
+    for_token = token_uses(step, results)
+    return replace(
+        for_admin,
+        clients=(*for_admin.clients, *for_token.clients),
+        tokens=(*for_admin.tokens, *for_token.tokens),
+        settings=for_token.settings,
+    )
+
+
+def _key_obstacles(key: Key, report: ReportedKey, *, is_trusted: bool) -> Iterator[Precondition]:
+    """Yield failed or unknown preconditions about the key itself.
+
+    The plan fails if the key is not on every HSM (its `coverage` is not `FULL`), or if a key that is to be trusted can
+    neither wrap nor unwrap. A manage quorum of 2 or more gives an unknown result, with which the plan may go on.
+    """
+    obstacle = Precondition(what=f"an admin can change {key.title}", problem=f"cannot change {key.title}", holds=False)
+    if report.coverage != FULL:
+        yield replace(obstacle, why=f"its coverage is {report.coverage}", fix=_SYNC_CHECK)
+    if is_trusted and not key.attributes & {"wrap", "unwrap"}:
+        generate = Command(
+            "key generate", "AES", cluster=SAME_CLUSTER, options={"--for": "kek", "--label": Blank("NEW")}
+        )
+        fix = "name a wrapping key, or create one: " + generate
+        yield replace(obstacle, why="it can neither wrap nor unwrap, so trusting it has no effect", fix=fix)
+    if approvals(report.manage_quorum or 0):
+        why = "changing it needs the approval of crypto users, which an admin cannot request"
+        yield replace(obstacle, holds=True, unknown=True, why=why)
+
+
+def _trust_warnings(key: Key, *, is_trusted: bool) -> Iterator[str]:
+    """Yield a warning about the consequences.
+
+    KY-04 is the id of the `key lint` rule against extractable trusted keys.
+    """
+    if not is_trusted:
+        yield "after this change, it can no longer wrap keys that have wrap_with_trusted=true"
+    elif "extractable" in key.attributes:
+        yield f"{key.title} is extractable, so a copy of it can unwrap every key that it wraps (KY-04)"

@@ -1,0 +1,592 @@
+"""Plans and runs `key copy`, which copies keys to an unrelated token without ever exposing them in plain form.
+
+The target generates an RSA key pair. The source wraps a new AES key with the pair's public key, and the key itself with
+the AES key; the target unwraps both. Original and copy then answer the same challenge, to prove that they are the same
+key. The temporary *transport keys* are written to the journal before they exist and deleted afterwards
+(`key.transport_keys`).
+
+The tokens, called the *ends* "from" and "to", are used one after the other, because they may share a PKCS#11 module.
+
+Three things are never done: copying a key from an HSM to software or to a lab; copying to a token whose serial number
+the context does not set, or to a cluster that it does not name; copying a key that only a trusted key may wrap.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial
+from hsmctl.base.evidence import Ok
+from hsmctl.base.polling import Wait
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.connection import Service
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.creating.excess_rights import reject_new_key, remove_excess_rights
+from hsmctl.key.creating.if_missing import check_existing_copy
+from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
+from hsmctl.key.creating.wait_step import replication_check
+from hsmctl.key.finding.public_keys import public_key_of, with_pair_hint
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import (
+    KeyAction,
+    TokenInputs,
+    allows_duplicate,
+    key_of_inputs,
+    plan_names,
+    with_label_checks,
+)
+from hsmctl.key.rules.copy_rules import (
+    SECRET,
+    CopyEnd,
+    TokenContent,
+    check_cloudhsm_takes,
+    check_copyable,
+    check_direction,
+    check_keys,
+    check_mechanisms,
+    check_token_takes,
+    copy_step,
+    copy_template,
+    only_related,
+    proof_in,
+    public_keys_of,
+    rename_advice,
+    same_fingerprint,
+    with_serials,
+)
+from hsmctl.key.rules.labels import label_conflicts
+from hsmctl.key.rules.rights import as_words, restrictions_of
+from hsmctl.key.token_errors import explain_certificate_storage
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.rules.algorithms import ORDER_BYTES
+from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass, ProofKind
+from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import distinct_keys, other_halves
+from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
+from hsmctl.token.rules.pkcs11_uri import uri_of
+from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
+from hsmctl.token.rules.replica import Reading, Replica
+from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
+
+_FALLBACK_OAEP_HASH = "sha1"
+"""The hash to try last. Tokens do not list their OAEP hashes, and some use SHA-1 whatever is requested."""
+
+
+@dataclass(frozen=True, slots=True)
+class _ChallengeResult:
+    """How the original and its copy answered one challenge."""
+
+    same: bool | None
+    """None if their answers cannot be compared."""
+    why_not: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _WrappedKey:
+    """A wrapped key on its way from source to target."""
+
+    sealed: bytes
+    """The temporary AES key, under RSA-OAEP."""
+    data: bytes
+    """The key, wrapped with the temporary AES key."""
+    original: Key
+    """The key as the source lists it."""
+    hash_name: str
+    """The OAEP hash."""
+    public: Mapping[str, Value]
+    """Public values that the target needs to unwrap the key."""
+
+
+class KeyCopy(Service):
+    """Plans and runs copies."""
+
+    def plan(
+        self,
+        source: CopyEnd,
+        target: CopyEnd,
+        names: Sequence[KeyName],
+        choose: Callable[[Sequence[Key]], Sequence[Key]],
+        account: str,
+        *,
+        allow_duplicate: bool = False,
+        if_missing: bool = False,
+        dry_run: bool = False,
+    ) -> Plan:
+        """Plan to copy keys and the public keys that belong to them.
+
+        Raises Conflict if no key was selected.
+
+        Args:
+            names: The keys to search for on the source. If empty, `choose` gets all keys.
+            choose: Selects the keys to copy from those that were found.
+            account: The AWS account id; empty if neither end is a cluster.
+            dry_run: Use no key, not even to compare it with an existing copy.
+        """
+        source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
+        selected = tuple(choose(source_content.keys))
+        if not selected:
+            raise NotFound("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
+        objects = (*selected, *public_keys_of(selected, source_content.keys))
+
+        def find_namesakes(search: KeySearch) -> None:
+            search.find_labels(key.identity.label for key in objects)
+            search.find_identities(key.identity for key in objects if not key.identity.label)
+
+        target_content, target_inputs = self._read_end(target, "to", find_namesakes)
+        label_checks: tuple[Precondition, ...] = ()
+        if not allow_duplicate:
+            label_checks = self._label_checks(objects, source, target, target_content.keys)
+        name_for = plan_names(source_content.keys)
+        copies = [
+            (key, copy_step(key, name_for(key), source, target, source_inputs | target_inputs)) for key in objects
+        ]
+        uncompared = []
+        if if_missing:
+            has_copy = {key: self._has_copy(step, key, target_content, dry_run=dry_run) for key, step in copies}
+            uncompared = [_uncompared_check(key, target) for key in objects if has_copy[key] is None]
+            copies = [(key, step) for key, step in copies if has_copy[key] is False]
+        missing = [key for key, _ in copies]
+        steps = (step for _, step in copies)
+        noun = "objects" if len(objects) > 1 else "object"
+        return Plan(
+            title=self.use(PlannedTokens).title(f"copy {len(objects)} {noun} to {target.replica.name}", source.replica),
+            region="",
+            account=account,
+            made_at=self.clock.now(),
+            cluster_id=target.cluster_id,
+            subject="" if target.cluster_id else target.replica.name,
+            noun="key",
+            steps=(
+                *with_label_checks(steps, allow_duplicate=allow_duplicate),
+                *replication_check(objects, target.replica, target.cluster_id),
+            ),
+            preconditions=(
+                *check_direction(source, target, source_content, target_content),
+                *check_mechanisms(objects, source, source_content.facts, "wrap"),
+                *check_mechanisms(objects, target, target_content.facts, "unwrap"),
+                *check_token_takes(objects, target, target_content.facts),
+                *check_copyable(objects, source_content.keys, source),
+                *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
+                *check_keys(missing, target_content.keys, source),
+                *label_checks,
+                *uncompared,
+            ),
+            warnings=tuple(
+                f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
+                for key in other_halves(objects, source_content.keys)
+            ),
+        )
+
+    def _has_copy(self, step: Step, original: Key, target: TokenContent, *, dry_run: bool) -> bool | None:
+        """Return whether the target has exactly one object of this name; raise AlreadyExists if that differs.
+
+        A dry run returns None if only using both keys could show that they have the same value.
+        """
+        copies = [key for key in target.keys if key.identity == original.identity]
+        if len(copies) != 1:
+            return False
+        is_same = same_fingerprint(original, copies[0])
+        template = copy_template(original, to_cloudhsm=target.facts.is_cloudhsm)
+        if is_same is None and original.identity.object_class in SECRET:
+            if dry_run:
+                check_existing_copy(copies[0], template, has_value=True)
+                return None
+            is_same = self._compare(step, original).same
+        check_existing_copy(copies[0], template, has_value=bool(is_same))
+        return True
+
+    def _label_checks(
+        self, objects: Sequence[Key], source: CopyEnd, target: CopyEnd, on_target: Sequence[Key]
+    ) -> tuple[Precondition, ...]:
+        """Check that the copies share no label with an unrelated object of the target, nor with each other."""
+        keys = [group.key for group in distinct_keys(objects)]
+        if doubled := label_conflicts(keys, keys, source.replica.name, rename_advice(keys, keys, source)):
+            return doubled
+        # `check_keys` reports the objects that are there already.
+        identities = {key.identity for key in objects}
+        labels = {identity.label for identity in identities} - {b""}
+        holders = [key for key in on_target if key.identity.label in labels and key.identity not in identities]
+        if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in holders):
+            with self.connection.token_opener.open_first([target.replica], seconds_left()) as (_, token):
+                holders = [with_pair_hint(token, key) for key in holders]
+        fix = rename_advice(objects, holders, target)
+        return self.use(LabelChecks).preconditions(target.replica, objects, holders, fix=fix)
+
+    def _check_label(self, step: Step, target: Replica, token: Token, original: Key) -> None:
+        """Raise Conflict if the copy's name has been taken since the plan was made."""
+        _check_name_unused(token, original, target)
+        if not allows_duplicate(step):
+            holders = KeySearch.for_token(token).find_labels([original.identity.label])
+            fix = "rename that key and resume the operation, or abandon it"
+            self.use(LabelChecks).check(target, [original], [with_pair_hint(token, key) for key in holders], fix=fix)
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The functions that run a copy step, and that tell on resume whether it has happened."""
+        return {
+            KeyAction.COPY_KEY: Runner(
+                run=self._copy_object,
+                look=self._results_if_copied,
+                uses=token_uses,
+                upgrade=with_serials,
+                impact=_copy_impact,
+            )
+        }
+
+    @property
+    def _transport(self) -> TransportKeys:
+        return self.use(TransportKeys)
+
+    def _read_end(
+        self, end: CopyEnd, name: str, find: Callable[[KeySearch], object]
+    ) -> tuple[TokenContent, dict[str, str]]:
+        """Read a token's description and the keys that `find` collects, and return step inputs that identify it.
+
+        Args:
+            name: "from" or "to".
+        """
+
+        def read_token(replica: Replica, token: Token) -> tuple[TokenContent, dict[str, str]]:
+            facts = token.objects.describe()
+            search = KeySearch.for_token(token)
+            find(search)
+            content = TokenContent(facts=facts, keys=search.keys)
+            return content, self.use(PlannedTokens).inputs(replica, token, name)
+
+        return self.connection.token_opener.read([end.replica], seconds_left(), read_token)
+
+    def _copy_object(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run one copy step. A copied secret that fails the comparison with its original is deleted."""
+        key = key_of_inputs(step.inputs)
+        if key.identity.object_class not in SECRET:
+            yield f"creating {uri_of(key.identity)} on {TokenInputs.at(step.inputs, 'to').name}"
+            self._create_public(step, key)
+            return {}
+        original = yield from self._copy_secret(step, key)
+        yield "checking that both sides hold the same key"
+        with _after_unwrap(original):
+            comparison = self._compare(step, original)
+        if comparison.same is not False:
+            return _proof_results(results, original, comparison)
+        with self._open_token(step, "to") as (target, token):
+            what = f"cannot copy {original.identity}"
+            raise reject_new_key(
+                token, _find_one(token, original), what, "the copy has another key value", _list_hint(target)
+            )
+
+    def _results_if_copied(self, step: Step, results: StepResults) -> StepResults | None:
+        """Return the results of an interrupted copy step if the copy exists, or None if it must be repeated.
+
+        Leftover transport keys are deleted from both tokens first. Somebody else may have created the object on the
+        target in the meantime. It is therefore changed only if nothing shows it to be another key, and deleted only if
+        it is known to be the same key.
+        """
+        key = key_of_inputs(step.inputs)
+        for end in ("from", "to"):
+            with self._open_token(step, end) as (replica, token):
+                self._transport.delete_leftovers(replica, token, copy_to=_target_of(step))
+        with self._open_token(step, "to") as (target, token):
+            if not token.objects.find(_search_attributes(key)):
+                return None
+            copy = _find_one(token, key)
+        with self._open_token(step, "from") as (source, token):
+            original = _find_unchanged(token, key, source)
+        fingerprints_agree = same_fingerprint(original, copy)
+        is_secret = key.identity.object_class in SECRET
+        comparison = _ChallengeResult(same=None)
+        if is_secret:
+            comparison = self._compare(step, original)
+        if fingerprints_agree is False or comparison.same is False:
+            why = f"{target.name} has an object with the same class, id and label, but another value"
+            raise Conflict(f"cannot copy {key.identity}", why, _list_hint(target))
+        with self._open_token(step, "to") as (target, token):
+            _check_copy(token, original, copy, delete=bool(fingerprints_agree or comparison.same))
+        if is_secret:
+            return _proof_results(results, original, comparison)
+        return {}
+
+    def _copy_secret(self, step: Step, key: Key) -> Wait[Key]:
+        """Copy one private or secret key, and return it as the source lists it.
+
+        The wrap and the unwrap are tried at most twice: with the OAEP hash that the two tokens are expected to support,
+        and with SHA-1 if the target could not unwrap that. The target's temporary key pair is deleted in either case.
+        """
+        with ExitStack() as later_errors, self._transport.reserve_name() as name:
+            with self._open_token(step, "to") as (target, token):
+                self._transport.delete_leftovers(target, token)
+                self._transport.begin(target, token, name, copy_to=_target_of(step))
+            try:
+                yield f"{target.name} generates a temporary key pair"
+                with self._open_token(step, "to") as (target, token):
+                    public_numbers = self._transport.create_key_pair(token, name)
+                    target_facts = token.objects.describe()
+                for forced_hash in ("", _FALLBACK_OAEP_HASH):
+                    yield f"{TokenInputs.at(step.inputs, 'from').name} wraps {uri_of(key.identity)}"
+                    with self._open_token(step, "from") as (source, token):
+                        source_facts = token.objects.describe()
+                        _check_earlier_plan(step, source_facts, target_facts)
+                        wrapped = self._wrap(
+                            source,
+                            token,
+                            step,
+                            public_numbers,
+                            target_facts,
+                            forced_hash or oaep_hash(source_facts, target_facts),
+                        )
+                    yield f"{target.name} unwraps it"
+                    with self._open_token(step, "to") as (target, token):
+                        self._check_label(step, target, token, wrapped.original)
+                        if self._unwrap(token, name, wrapped):
+                            later_errors.enter_context(_after_unwrap(key))
+                            break
+                    yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
+            finally:
+                with self._open_token(step, "to") as (target, token):
+                    self._transport.end(target, token, name)
+        return wrapped.original
+
+    def _wrap(
+        self,
+        source: Replica,
+        token: Token,
+        step: Step,
+        public_numbers: dict[str, bytes],
+        target_facts: TokenFacts,
+        hash_name: str,
+    ) -> _WrappedKey:
+        """Wrap the key with a new AES key, and that key with the target's public key; delete both afterwards."""
+        self._transport.delete_leftovers(source, token)
+        source_facts = token.objects.describe()
+        original = _find_unchanged(token, key_of_inputs(step.inputs), source)
+        point = {}
+        if target_facts.is_nss:
+            point = _point_for_nss(token, original)
+        with self._transport.temporary(source, token, copy_to=_target_of(step)) as name:
+            aes_key = self._transport.create_aes_key(token, name)
+            # Class 2 is a public key, and key type 0 is RSA.
+            public: dict[str, Value] = {"class": 2, "key_type": 0, "label": name.label, "id": name.key_id, "wrap": True}
+            rsa_key = token.objects.create({**public, **public_numbers, "encrypt": False, "verify": False})
+            sealed = token.uses.wrap(rsa_key, aes_key, Mechanism(name="RSA_PKCS_OAEP", hash=hash_name)).data
+            data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
+            return _WrappedKey(sealed, data, original, hash_name, point)
+
+    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
+        """Unwrap the key with its original attributes, and delete a copy that differs from the original.
+
+        Return False if the target could not unwrap the AES key and another OAEP hash should be tried.
+        """
+        facts = token.objects.describe()
+        original = wrapped.original
+        try:
+            aes_key = self._transport.unwrap_aes_key(token, wrapped.sealed, wrapped.hash_name, name)
+        except DeviceError:
+            if wrapped.hash_name == _FALLBACK_OAEP_HASH:
+                raise
+            return False
+        try:
+            template = {**_copy_template_for(token, original), **wrapped.public}
+            copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
+        except DeviceError as error:
+            if not (restrictions := restrictions_of(original)):
+                raise
+            why = f"{error.why}; the copy must have {as_words(restrictions)}, which the target may not support"
+            raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
+        _check_copy(token, original, copy)
+        return True
+
+    def _create_public(self, step: Step, key: Key) -> None:
+        """Copy a public key or certificate by creating it on the target from its values."""
+        with self._open_token(step, "from") as (source, token):
+            original = _find_unchanged(token, key, source)
+            values = token.objects.values(original)
+        with (
+            self._open_token(step, "to") as (target, token),
+            explain_certificate_storage(target, token, key.identity.object_class),
+        ):
+            self._check_label(step, target, token, original)
+            _check_copy(token, original, token.objects.create({**_copy_template_for(token, original), **values}))
+            if key.identity.object_class is ObjectClass.CERTIFICATE:
+                self.use(CertificateNotes).note_stored(target, token)
+
+    def _compare(self, step: Step, original: Key) -> _ChallengeResult:
+        """Give the original and the copy the same random challenge, and compare their answers.
+
+        Each token uses its key on the challenge, and returns a *proof*: a digest of the output, or an ECDSA signature.
+        Such signatures differ each time, so `verify_signatures` checks them with the public keys and replaces them by
+        digests.
+
+        The answers are compared only if there is a digest and both tokens used the same operation and mechanism
+        (`how`). Otherwise `same` is None: the copy is kept, but reported as not proved.
+        """
+        from hsmctl.token.io.ecdsa import SignatureVerifier
+
+        nonce = secrets.token_bytes(NONCE_BYTES)
+        readings = []
+        for end in ("from", "to"):
+            with self._open_token(step, end) as (replica, token):
+                if len(token.objects.find(_search_attributes(original))) > 1:
+                    return _ChallengeResult(same=None, why_not="a challenge would also use other keys of its name")
+                proved = token.prove(nonce, {original.identity}, among=_identities_for_proof(token, original))
+                readings.append(Reading(replica, Ok(only_related(proved, original))))
+        verifier = SignatureVerifier()
+        source, target = (
+            proof_in(reading, original)
+            for reading in verify_signatures(readings, nonce, verifier.fits, verifier.certify)
+        )
+        if ProofKind.DIGEST not in (source.kind, target.kind) or source.how != target.how:
+            why_not = source.reason or target.reason or "source and target use different mechanisms"
+            return _ChallengeResult(same=None, why_not=why_not)
+        return _ChallengeResult(same=source.value == target.value)
+
+    def _open_token(self, step: Step, end: str) -> AbstractContextManager[tuple[Replica, Token]]:
+        return self.use(PlannedTokens).open_token(
+            step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
+        )
+
+
+def _target_of(step: Step) -> str:
+    target = TokenInputs.at(step.inputs, "to")
+    return target.cluster or target.name
+
+
+def _uncompared_check(key: Key, target: CopyEnd) -> Precondition:
+    what = f"{key.title} on {target.replica.name} is the same key"
+    return Precondition(what=what, holds=True, unknown=True, why="not compared, because a dry run uses no key")
+
+
+@contextmanager
+def _after_unwrap(key: Key) -> Iterator[None]:
+    """Turn errors that would mean "nothing has changed" into Partial, so that resuming finds the copy."""
+    try:
+        yield
+    except (Conflict, Denied, DeviceError) as error:
+        if isinstance(error, DeviceError) and error.is_cut_off:
+            raise
+        raise Partial(f"{key.identity} was copied, but not compared", str(error), error.hint) from error
+
+
+def _copy_impact(step: Step) -> Impact:
+    return Impact.FINAL if step.effect is Effect.DESTROY else Impact.NONE
+
+
+def _identities_for_proof(token: Token, key: Key) -> set[Identity]:
+    """Return the identity of a key, and those of the public keys on this token that can verify its signature."""
+    identities = {key.identity}
+    if key.identity.object_class is ObjectClass.PRIVATE:
+        for private in token.objects.find(_search_attributes(key)):
+            identities.update(public.identity for public in pair_of(token, private).public)
+    return identities
+
+
+def _proof_results(results: StepResults, key: Key, comparison: _ChallengeResult) -> StepResults:
+    """Return the step results that record a comparison. A success never overwrites an earlier "not proved".
+
+    `proved` is the sentence for the operator, and `not_proved` lists the keys of this operation that could not be
+    compared.
+
+    Args:
+        results: The results of the operation's earlier steps.
+    """
+    if not comparison.same:
+        not_proved = ", ".join(filter(None, (results.get("not_proved"), str(key.identity))))
+        return {"proved": f"not proved: {comparison.why_not}", "not_proved": not_proved}
+    if "not_proved" in results:
+        return {}
+    return {"proved": "both keys gave the same answer to one challenge"}
+
+
+def _check_earlier_plan(step: Step, source_facts: TokenFacts, target_facts: TokenFacts) -> None:
+    """Refuse a copy from an HSM to a software token, for a plan that an earlier release made.
+
+    Such plans cannot identify a token that has no serial number, so the token may have changed since.
+    """
+    source = TokenInputs.at(step.inputs, "from")
+    target = TokenInputs.at(step.inputs, "to")
+    # `token` is the identity that the plan stored for an end; None if it stored none.
+    if None in (source.token, target.token) and is_software(target_facts) and not is_software(source_facts):
+        why = f"{target.name} is a software token"
+        raise Conflict("keys of an HSM are not copied to software tokens", why, "abandon the operation")
+
+
+def _point_for_nss(token: Token, original: Key) -> dict[str, Value]:
+    """Return the point of an EC key, which NSS needs to unwrap it; it is the end of the SubjectPublicKeyInfo."""
+    size = ORDER_BYTES.get(original.curve or "")
+    if original.key_type == "EC" and size:
+        # An uncompressed point is the byte 0x04 followed by two coordinates of `size` bytes.
+        return {"nss_db": public_key_of(token, original)[-1 - 2 * size :]}
+    return {}
+
+
+def _copy_template_for(token: Token, original: Key) -> dict[str, Value]:
+    return copy_template(original, to_cloudhsm=token.objects.describe().is_cloudhsm)
+
+
+def _check_copy(token: Token, original: Key, copy: Key, *, delete: bool = True) -> None:
+    """Raise an error if a copy has another length than its original, or more rights that cannot be removed.
+
+    Args:
+        delete: Delete the copy in that case.
+    """
+    if original.bits and copy.bits and original.bits != copy.bits:
+        why = f"the copy has {copy.bits} bits instead of {original.bits}, because the target pads unwrapped keys"
+        hint = "copy only keys whose length is a multiple of 8 bytes"
+        raise reject_new_key(token, copy, f"cannot copy {original.identity}", why, hint, delete=delete)
+    remove_excess_rights(token, copy, _copy_template_for(token, original), delete=delete)
+
+
+def _find_unchanged(token: Token, key: Key, replica: Replica) -> Key:
+    """Return the object as its token lists it now, after checking that it is still the one in the plan.
+
+    Raises Conflict if the object is gone, or another has its name.
+    """
+    present = _find_one(token, key)
+    if key.material is not None and present.material != key.material:
+        why = f"the key on {replica.name} was replaced after the plan was made"
+        raise Conflict(f"cannot copy {key.identity}", why, "run the command again")
+    return present
+
+
+def _find_one(token: Token, key: Key) -> Key:
+    identity = key.identity
+    matches = token.objects.find(_search_attributes(key))
+    if len(matches) > 1:
+        matches = tuple(match for match in matches if match.material == key.material)
+    if len(matches) != 1:
+        raise Conflict(
+            f"cannot find {identity}",
+            f"{len(matches)} objects match instead of one",
+            Command("key list", cluster=SAME_CLUSTER),
+        )
+    return matches[0]
+
+
+def _check_name_unused(token: Token, key: Key, target: Replica) -> None:
+    identity = key.identity
+    if token.objects.find(_search_attributes(key)):
+        raise Conflict(
+            f"cannot copy {identity}",
+            f"{target.name} has an object with the same class, id and label",
+            _list_hint(target),
+        )
+
+
+def _list_hint(target: Replica) -> str:
+    return Command("key list", cluster=None, options={"--on": target.name, "-o": "wide"})
+
+
+def _search_attributes(key: Key) -> dict[str, Value]:
+    """Return the attributes by which a token finds this object, or another with the same name."""
+    identity = key.identity
+    return {"label": identity.label, "id": identity.key_id, "class": CLASS_NUMBERS[identity.object_class]}

@@ -1,0 +1,1 @@
+"""Generates, imports, unwraps and derives keys, and checks their labels and rights."""

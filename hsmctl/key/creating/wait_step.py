@@ -1,0 +1,163 @@
+"""The plan step that waits until every HSM of a cluster lists the keys that a copy or rotation has created.
+
+CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail. `KeyCopy` and `KeyRotation` add the
+step with `replication_check`, and `ReplicationCheck` runs it.
+
+CloudHSM's library shows a whole cluster as one token, so a listing does not tell which HSMs have a key. For such a
+cluster, cloudhsm-cli is asked for the keys' coverage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, Partial
+from hsmctl.base.polling import Wait
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Step
+from hsmctl.connection import Service
+from hsmctl.key.finding.listing import Keys
+from hsmctl.key.planned_tokens import token_uses
+from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.token.replicas import with_crypto_user
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.replica import Replica
+
+DISABLING = "disable the old key"
+"""The following change that has no override: an HSM that lacks the new key would be left with no usable one."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _CheckInputs(Inputs):
+    """The stored inputs of the step: the new keys, and the HSM or token `to` on which they were created."""
+
+    keys: tuple[str, ...]
+    """Each key as `class:id:label`, with id and label in hex."""
+    to: str
+    to_cluster: str
+    to_chosen_user: str | None = None
+    """The crypto user who logs in instead of the configured one; None for the configured one."""
+    needed_for: str | None = None
+    """The following change, such as "disable the old key", if it requires evidence that every HSM has the keys."""
+    allow_disconnected: str | None = None
+    """The operator's reason for sharing the keys on only the connected HSMs."""
+
+    @property
+    def needs_evidence(self) -> bool:
+        if self.allow_disconnected:
+            return self.needed_for == DISABLING
+        return bool(self.needed_for)
+
+    @property
+    def identities(self) -> list[Identity]:
+        parts = (name.split(":") for name in self.keys)
+        return [
+            Identity(ObjectClass(kind), bytes.fromhex(key_id), bytes.fromhex(label)) for kind, key_id, label in parts
+        ]
+
+
+def replication_check(
+    keys: Sequence[Key], target: Replica, cluster_id: str | None, needed_for: str | None = None
+) -> tuple[Step, ...]:
+    """Return the step that checks keys created on `target`; no step if that belongs to no cluster.
+
+    Args:
+        cluster_id: The cluster of `target`, or None.
+        needed_for: A later change that is safe only if every HSM has the keys, such as "disable the old key". With it,
+            the step also fails if the coverage is unknown.
+    """
+    if cluster_id is None:
+        return ()
+    identities = (key.identity for key in keys)
+    names = tuple(
+        f"{identity.object_class.value}:{identity.key_id.hex()}:{identity.label.hex()}" for identity in identities
+    )
+    inputs = _CheckInputs(
+        keys=names, to=target.name, to_cluster=cluster_id, to_chosen_user=target.user or None, needed_for=needed_for
+    )
+    noun = "key" if len(keys) == 1 else "keys"
+    says = f"check that every HSM of {cluster_id} lists the {noun}"
+    return (Step(action=KeyAction.WAIT_KEYS, says=says, effect=Effect.WAIT, inputs=inputs.stored()),)
+
+
+class ReplicationCheck(Service):
+    """Checks that every HSM of a cluster lists keys."""
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The function that runs the step, by its action."""
+        reasons = {DISCONNECTED_WAIVER: "allow_disconnected"}
+        runner = Runner(run=self._run, uses=token_uses, impact=Impact.NONE, to_finish=_finish_rotation, reasons=reasons)
+        return {KeyAction.WAIT_KEYS: runner}
+
+    def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Wait until every HSM lists the keys, and return where they were seen.
+
+        The keys are first listed where they were created, and then awaited on the cluster's other replicas.
+        `missing_on` names those that did not list them in time or could not be read.
+
+        The coverage is judged next. It is None if the HSMs are read one by one, so that the listings suffice. Otherwise
+        `coverage.everywhere` is True (the step passes), False (it fails), or None for unknown, as without a client
+        host. Unknown coverage fails the step only if a later change depends on it (`needed_for`).
+
+        Raises Conflict if the HSM on which the keys were created does not list them.
+
+        Raises Partial if another HSM does not list them in time or cannot be read, or if required evidence is missing.
+        """
+        inputs = _CheckInputs.of(step.inputs)
+        service = self.use(Keys)
+        cluster_id = inputs.to_cluster
+        target = self.connection.replicas.planned(inputs.to, cluster_id, inputs.to_chosen_user or "")
+        replicas = self.connection.replicas.for_keys(self.account.cluster(cluster_id), target.user)
+        cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
+        others = [replica for replica in with_crypto_user(cluster_replicas, target.user) if replica != target]
+        yield f"checking {', '.join(replica.name for replica in (target, *others))}"
+        listed = service.search(
+            [target], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
+        )
+        keys = _find_keys(inputs.identities, listed, target)
+        created = service.wait_for_replicas(keys, (target, *others), seconds=seconds_left())
+        if created.missing_on:
+            what = f"not every HSM of {cluster_id} lists the copied keys"
+            present_on = ", ".join(created.seen_on) or "none"
+            why = f"present on {present_on}; timed out waiting for {', '.join(created.missing_on)}"
+            raise Partial(what, why, Command("sync check", cluster=cluster_id))
+        # Being listed is a report by the HSM, not a proof.
+        results = {"seen_on": f"{', '.join(created.seen_on)} (reported)"}
+        coverage = created.coverage
+        if coverage is None:
+            return results
+        # `late`: an HSM is known to lack the keys. Unknown coverage (None) stops only a change that depends on it.
+        if created.late or (inputs.needs_evidence and not coverage.everywhere):
+            if inputs.needed_for:
+                what = f"cannot {inputs.needed_for} yet"
+            else:
+                what = f"new keys of {cluster_id}"
+            raise Partial(what, coverage.says, coverage.fix)
+        return {**results, "coverage": coverage.says}
+
+
+def _finish_rotation(step: Step, plan: Plan) -> str:
+    if _CheckInputs.of(step.inputs).needed_for == DISABLING:
+        return ""
+    return finish_by_sync_check(step, plan)
+
+
+def _find_keys(wanted: Sequence[Identity], keys: Sequence[Key], replica: Replica) -> tuple[Key, ...]:
+    """Return the wanted keys from a replica's listing, or raise Conflict if one is missing."""
+    new_keys = tuple(key for key in keys if key.identity in wanted)
+    missing = {*wanted} - {key.identity for key in new_keys}
+    if missing:
+        raise Conflict(
+            f"{missing.pop()} no longer exists",
+            f"{replica.name} does not list it",
+            Command("key list", cluster=SAME_CLUSTER),
+        )
+    return new_keys

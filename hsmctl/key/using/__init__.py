@@ -1,0 +1,1 @@
+"""Signs, encrypts, certifies and exports with keys that exist."""

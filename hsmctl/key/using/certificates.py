@@ -1,0 +1,364 @@
+"""Creates CSRs and certificates with keys on a token, and finds, lists and exports stored certificates.
+
+`key csr`, `key selfsign` and `key cert` call this service, and so does cluster initialization if the CA key is on a
+token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
+
+In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cache, partial
+
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.pem import PemBlock
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.connection import Service
+from hsmctl.key.finding.public_keys import (
+    known_public_key,
+    objects_with_same_name,
+    own_public_key,
+    public_fingerprints,
+    public_key_of,
+    shown_public_key,
+    signer,
+    token_fingerprint,
+)
+from hsmctl.key.io.certificates import (
+    certificate_facts,
+    certified_key,
+    cluster_certificate,
+    load_cluster_ca,
+    self_signed_certificate,
+    signing_request,
+    validity_period,
+)
+from hsmctl.key.io.chains import chain_of, is_self_signed
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported
+from hsmctl.token.rules.key_name import KeyName, unique_label
+from hsmctl.token.rules.key_pairs import group_pairs
+from hsmctl.token.rules.pkcs11_uri import exact_uris
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import find_one
+
+_UNREADABLE = CertificateFacts(
+    subject="(unreadable)", issuer="", serial="", not_before="", not_after="", authority=False, sha256=""
+)
+"""The placeholder for a stored certificate that cannot be parsed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredCertificate:
+    """A certificate on a token."""
+
+    key: Key
+    """The PKCS#11 object of the certificate itself."""
+    facts: CertificateFacts
+    has_private: bool
+    """Whether the token holds the certificate's private key. A private key with the certificate's id counts, unless its
+    public key is known to differ. A certificate without an id is matched by its public key."""
+
+
+class KeyCertificates(Service):
+    """Signs X.509 objects with keys on a token, and reads the certificates stored there."""
+
+    def request(
+        self, replicas: Sequence[Replica], name: KeyName, subject: CertificateSubject, digest: str, *, seconds: float
+    ) -> bytes:
+        """Create a certificate signing request in PEM format; `digest` names the hash algorithm.
+
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
+        """
+
+        def sign_request(replica: Replica, token: Token) -> bytes:
+            private, public = _find_private_and_public(replica, token, name)
+            return signing_request(public, subject, signer(token, private), digest)
+
+        return self.connection.token_opener.change(replicas, seconds, sign_request)
+
+    def create_self_signed(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        subject: CertificateSubject,
+        digest: str,
+        days: int,
+        *,
+        ca: bool,
+        seconds: float,
+    ) -> bytes:
+        """Create a self-signed certificate in PEM format; `digest` names the hash algorithm.
+
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
+        """
+
+        def sign_certificate(replica: Replica, token: Token) -> bytes:
+            private, public = _find_private_and_public(replica, token, name)
+            return self_signed_certificate(
+                public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca
+            )
+
+        return self.connection.token_opener.change(replicas, seconds, sign_certificate)
+
+    def issue_for_csr(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        csr: str,
+        anchor: str,
+        *,
+        before: Callable[[Key], None],
+        seconds: float,
+    ) -> str:
+        """Issue a cluster's certificate for its CSR with a CA key on the token, and return it as PEM.
+
+        Raises Conflict if the key or its public key is not found, the CA certificate belongs to another key or would be
+        rejected by CloudHSM, or the CSR's signature is invalid. The key was not used then.
+
+        Args:
+            anchor: The CA certificate or its chain, as PEM.
+            before: Called with the key when all checks have passed, directly before it signs.
+        """
+
+        def issue_certificate(replica: Replica, token: Token) -> str:
+            private, public = _find_private_and_public(replica, token, name)
+            sign = signer(token, private)
+
+            def announce_and_sign(data: bytes, algorithm: str, digest: str) -> bytes:
+                before(private)
+                return sign(data, algorithm, digest)
+
+            return cluster_certificate(public, csr, anchor, announce_and_sign, self.clock.now())
+
+        return self.connection.token_opener.change(replicas, seconds, issue_certificate)
+
+    def check_issuer(self, replicas: Sequence[Replica], name: KeyName, anchor: str, *, seconds: float) -> None:
+        """Find out, without using the key, whether it can issue the certificate of a cluster.
+
+        Raises:
+            Conflict: The name matches no private key that may sign, or the CA certificate does not fit.
+        """
+
+        def check_key(replica: Replica, token: Token) -> None:
+            token.objects.describe()  # unlike reading a key, this needs all the software that signing needs
+            private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            if "sign" not in private.attributes:
+                raise Conflict(f"{private.identity} cannot sign", "CKA_SIGN is false", "enable it, or use another CA")
+            load_cluster_ca(known_public_key(token, private), anchor, self.clock.now())
+
+        self.connection.token_opener.read(replicas, seconds, check_key)
+
+    def find_key_pair(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> tuple[Key, bytes]:
+        """Return the named private key, and its public key as PEM.
+
+        Raises Conflict if the name matches no private key, or its public key is not on the token.
+        """
+        private, public = self.connection.token_opener.read(
+            replicas, seconds, lambda replica, token: _find_private_and_public(replica, token, name)
+        )
+        return private, KeyFormats().encode_public_key(public, "pem")
+
+    def match_certificate_to_key(
+        self, replicas: Sequence[Replica], name: KeyName, certificates: Sequence[Imported], *, seconds: float
+    ) -> tuple[Key, Imported]:
+        """Find the named key, and return it with the one of `certificates` that belongs to it.
+
+        Raises Conflict if no key matches, or every certificate belongs to another key.
+        """
+
+        def find_match(replica: Replica, token: Token) -> tuple[Key, Imported]:
+            key = find_one(token, name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name)
+            return key, self.own_certificate(token, key, certificates)
+
+        return self.connection.token_opener.read(replicas, seconds, find_match)
+
+    def own_certificate(self, token: Token, key: Key, certificates: Sequence[Imported]) -> Imported:
+        """Return the one of `certificates` that has the public key of `key`.
+
+        Of several, as after a renewal, those whose validity has started are preferred, and then the one that expires
+        last.
+
+        Raises Conflict if every certificate belongs to another key.
+        """
+        public = own_public_key(token, key, [certificate.public_key for certificate in certificates])
+        if not public:
+            why = f"its public key does not match {key.identity}"
+            raise Conflict(
+                f"cannot use the certificate {certificates[0].says}",
+                why,
+                "specify the key that belongs to the certificate",
+            )
+        return max(
+            (certificate for certificate in certificates if certificate.public_key == public), key=self._validity_rank
+        )
+
+    def stored_certificates(
+        self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE"
+    ) -> list[Imported]:
+        """Return the certificates on the token that have the id, label or public key of `key`.
+
+        A certificate that cannot be parsed is left out. Raises UsageError if that leaves none.
+
+        Raises Conflict if there is none; `hint` is the next step that the error suggests.
+        """
+        certificates = _certificates_of(token, key)
+        if not certificates:
+            why = f"{replica.name} has no certificate with the key's id, label or public key"
+            raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
+        parsed_certificates = []
+        errors = []
+        for certificate in certificates:
+            der = token.objects.values(certificate).get("value", b"")
+            try:
+                parsed_certificates.append(KeyFormats().certificates(der)[0])
+            except UsageError as error:
+                errors.append(error)
+        if not parsed_certificates:
+            raise errors[0]
+        return parsed_certificates
+
+    def stored_issuers(self, token: Token, der: bytes) -> list[bytes]:
+        """Return the chain of issuers of the certificate `der`, as far as the token stores it, as DER."""
+        if is_self_signed(der):
+            return []
+        stored = (token.objects.values(key).get("value", b"") for key in token.objects.find({"class": 1}))
+        return chain_of(der, [other for other in stored if certified_key(other)], self.clock.now())[1:]
+
+    def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
+        """Return the current certificate of a private key on its token, PEM.
+
+        Raises:
+            Conflict: The name matches no private key, or the token has no certificate for it.
+        """
+
+        def read_pem(replica: Replica, token: Token) -> str:
+            private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            certificate = self.own_certificate(token, private, self.stored_certificates(replica, token, private))
+            return PemBlock("CERTIFICATE", bytes(certificate.template["value"])).pem.decode()
+
+        return self.connection.token_opener.read(replicas, seconds, read_pem)
+
+    def export(
+        self, replicas: Sequence[Replica], name: KeyName, encoding: str, *, seconds: float
+    ) -> tuple[bytes, tuple[str, ...]]:
+        """Return the named certificate, or the current certificate of the named key, and any warnings.
+
+        Raises Conflict if the name matches neither a certificate nor a key, or the key has no certificate.
+
+        Args:
+            encoding: `pem` or `der`.
+        """
+
+        def export_from_token(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
+            key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
+            if key.identity.object_class is ObjectClass.CERTIFICATE:
+                values = token.objects.values(key)
+                return KeyFormats().encode_public_object(key, values, encoding), renewal_warnings(
+                    token, key, values.get("value", b"")
+                )
+            store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
+            stored = self.stored_certificates(replica, token, key, store)
+            der = bytes(self.own_certificate(token, key, stored).template["value"])
+            data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
+            return data, renewal_warnings(token, key, der)
+
+        return self.connection.token_opener.read(replicas, seconds, export_from_token)
+
+    def list_certificates(
+        self, replicas: Sequence[Replica], *, seconds: float
+    ) -> tuple[str, tuple[StoredCertificate, ...]]:
+        """Return the name of the first replica that answers, and the certificates stored there."""
+
+        def read_certificates(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
+            private_fingerprints = cache(partial(_private_fingerprints, token))
+            certificates = token.objects.find({"class": 1})
+            self.use(CertificateNotes).note_stored(replica, token, certificates)
+            return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
+
+        return self.connection.token_opener.read(replicas, seconds, read_certificates)
+
+    def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
+        """Return the sort key of a certificate: whether its validity has started, then its expiry."""
+        facts = certificate_facts(bytes(certificate.template["value"]))
+        return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
+
+
+def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
+    """Return a warning for each stored certificate of the same key that starts or expires later than `der`.
+
+    Args:
+        named: The object that the operator named; it is left out of the comparison.
+    """
+    public_key = certified_key(der)
+    if not public_key:
+        return ()
+    start, end = validity_period(der)
+    certificates = token.objects.find({"class": 1})
+    warnings = []
+    for other in certificates:
+        if other == named:
+            continue
+        other_der = token.objects.values(other).get("value", b"")
+        if certified_key(other_der) != public_key:
+            continue
+        other_start, other_end = validity_period(other_der)
+        if other_start > start or other_end > end:
+            name = unique_label(other, certificates) or exact_uris(certificates)(other)
+            warnings.append(
+                f"this certificate expires on {end.date()}, and its key also has {other.identity}, valid "
+                f"from {other_start.date()} to {other_end.date()}: "
+                + Command("key cert export", name, cluster=SAME_CLUSTER)
+            )
+    return tuple(warnings)
+
+
+def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
+    der = token.objects.values(key).get("value", b"")
+    key_id = key.identity.key_id
+    try:
+        facts = certificate_facts(der)
+    except UsageError:
+        return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
+    public = certified_key(der)
+    if key_id:
+        private_keys = token.objects.find({"class": 3, "id": key_id})
+        # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
+        has_private = any(known_public_key(token, private) in (b"", public) for private in private_keys)
+    else:
+        has_private = token_fingerprint(public) in private_fingerprints()
+    return StoredCertificate(key=key, facts=facts, has_private=has_private)
+
+
+def _private_fingerprints(token: Token) -> set[bytes]:
+    """Return the fingerprints of the public keys whose private keys are on the token."""
+    search = KeySearch.for_token(token)
+    search.find_halves()
+    groups = group_pairs(search.keys)
+    pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
+    return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
+
+
+def _certificates_of(token: Token, key: Key) -> list[Key]:
+    """Return the certificates with the id or label of a key, or else those with its public key."""
+    named = [
+        other for other in objects_with_same_name(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE
+    ]
+    if named:
+        return named
+    fingerprints = public_fingerprints(pair_of(token, key))
+    certificates = token.objects.find({"class": 1})
+    return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
+
+
+def _find_private_and_public(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:
+    """Return a private key and its public key, DER."""
+    private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+    return private, public_key_of(token, private)
