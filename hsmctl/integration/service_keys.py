@@ -26,9 +26,9 @@ from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
 from hsmctl.integration.rules.steps import IntegrationChange
 from hsmctl.integration.token_environment import configured_values
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.labels import LabelChecks
 from hsmctl.key.finding.key_references import KeyReferences
-from hsmctl.key.finding.listing import Keys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.labels import future_keys
 from hsmctl.key.using.certificates import KeyCertificates
@@ -235,7 +235,7 @@ class ServiceKeys:
         # What follows the type: `2048` in RSA-2048, `P-256` in EC P-256.
         size = key.algorithm[len(kind) + 1 :]
         spec = KeySpec(kind=kind, size=size, label=identity.label, key_id=identity.key_id, attributes=attributes)
-        self._user_connection.use(Keys).generate(self.replicas, spec, seconds=seconds_left())
+        self._user_connection.use(NewKeys).generate(self.replicas, spec, seconds=seconds_left())
 
     def other_certificates(self, key: ServiceKey) -> str:
         """Return the certificates that `store_certificates` would replace by the key's own, as PEM."""

@@ -11,6 +11,7 @@ from support import world
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.finding.listing import Keys, ReplicaListing
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
@@ -85,13 +86,15 @@ def test_a_used_label_on_any_replica_is_found_first() -> None:
     spec = KeySpec(kind=KeyKind.AES, size="256", label=b"twin", key_id=b"\x99")
     hsmctl = here.hsmctl()
     with pytest.raises(Conflict, match=world.HSMS[2]):
-        hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
+        hsmctl.use(NewKeys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
     assert [record["kind"] for record in here.journal.records()] == []
 
 
 def test_a_new_key_is_checked_on_every_replica() -> None:
     hsmctl = world.hsmctl()
-    made = hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=10)
+    made = hsmctl.use(NewKeys).generate(
+        hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=10
+    )
 
     assert made.made_on == world.HSMS[0]
     assert made.seen_on == world.HSMS
@@ -103,7 +106,9 @@ def test_replicas_without_the_new_key_are_named() -> None:
     here = world.World()
     here.tokens.replicate = False
     hsmctl = here.hsmctl()
-    made = hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=3)
+    made = hsmctl.use(NewKeys).generate(
+        hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), SPEC, seconds=3
+    )
 
     assert made.seen_on == world.HSMS[:1]
     assert made.missing_on == world.HSMS[1:]
@@ -120,7 +125,7 @@ def test_a_used_label_or_id_is_refused(spec: KeySpec) -> None:
     here = world.World()
     hsmctl = here.hsmctl()
     with pytest.raises(Conflict, match="is already in use"):
-        hsmctl.use(Keys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
+        hsmctl.use(NewKeys).generate(hsmctl.replicas.of_cluster(hsmctl.account.cluster_or_only(None)), spec, seconds=3)
     assert len(here.tokens.held[world.HSMS[0]]) == len(here.keys)
 
 

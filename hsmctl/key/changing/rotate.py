@@ -33,14 +33,13 @@ from hsmctl.change.rules.precondition import BY_HAND
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.changing.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
-from hsmctl.key.changing.share import only_report
 from hsmctl.key.creating.excess_rights import restrict_to_spec
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.labels import LabelChecks, warn_of_unchecked
 from hsmctl.key.creating.shared_labels import SharedLabels
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.creating.wait_step import DISABLING, replication_check
-from hsmctl.key.finding.cli_reports import ClusterKeys, report_by_reference
-from hsmctl.key.finding.listing import Keys
+from hsmctl.key.finding.cli_reports import ClusterKeys, only_report, report_by_reference
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import (
     ChangeInputs,
@@ -454,7 +453,7 @@ class KeyRotation(Service):
         with self.use(PlannedTokens).open_step_token(step, results) as (replica, _):
             replicas = [replica]
         access = access_of_step(step)
-        created = self.use(Keys).generate(
+        created = self.use(NewKeys).generate(
             replicas, spec, seconds=seconds_left(), access=access, allow_duplicate=allows_duplicate(step)
         )
         if access.has_quorum:

@@ -29,7 +29,13 @@ from hsmctl.host.rules.user import HsmUser, Role, find
 from hsmctl.host.session_check import key_change_obstacles
 from hsmctl.key.changing.change import ChangeScope, ChooseKeys, KeyChange
 from hsmctl.key.creating.shared_labels import LabelClashes, SharedLabels
-from hsmctl.key.finding.cli_reports import ClusterKeys, matching_reports, report_by_reference, reports_for
+from hsmctl.key.finding.cli_reports import (
+    ClusterKeys,
+    only_report,
+    report_by_reference,
+    reports_for,
+    single_report,
+)
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.share_checks import (
@@ -40,7 +46,6 @@ from hsmctl.key.rules.share_checks import (
     key_checks,
     user_check,
 )
-from hsmctl.key.rules.sharing import Reports
 from hsmctl.token.key_search import MOST_SEARCHES
 from hsmctl.token.rules.key import Key, ObjectClass
 
@@ -89,7 +94,7 @@ class KeyShare(Service):
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
             users = console.users()
             listed = reports_for(session, shareable)
-            reports = [_single_report(key, listed) for key in shareable]
+            reports = [single_report(key, listed) for key in shareable]
             changes = (
                 (key, sharing_line(wanted.verb, key.reference, user))
                 for user in wanted.users
@@ -225,26 +230,6 @@ def _sharing_step(key: ReportedKey, user: str, wanted: SharingWanted, token: Map
 def _step_uses(step: Step, results: StepResults) -> Uses:
     """Return the token and the approval file that a step needs, so that a resumed operation can check them."""
     return replace(token_uses(step, results), files=(ShareInputs.of(step.inputs).bundle,))
-
-
-def only_report(session: CliSession, key: Key) -> ReportedKey:
-    """Fetch cloudhsm-cli's report of a key.
-
-    Raises Conflict if cloudhsm-cli does not list the key exactly once.
-    """
-    return _single_report(key, reports_for(session, [key]))
-
-
-def _single_report(key: Key, listed: Reports) -> ReportedKey:
-    reports = matching_reports(key, listed)
-    if len(reports) != 1:
-        why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
-        raise Conflict(
-            f"cannot find {key.identity.object_class} {key.identity}",
-            why,
-            Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
-        )
-    return reports[0]
 
 
 def _report_for_step(session: CliSession, inputs: ShareInputs) -> ReportedKey:

@@ -34,7 +34,7 @@ from hsmctl.key.commands.token_options import (
 )
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.creating.derive import KeyDerive
-from hsmctl.key.finding.listing import Keys
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
@@ -217,7 +217,7 @@ def _derive_key(
         report_existing(session, new_key)
     else:
         new_key = service.derive_key(*request, seconds=choice.seconds)
-    created = session.connection.use(Keys).wait_for_replicas(
+    created = session.connection.use(NewKeys).wait_for_replicas(
         (new_key,), choice.whole_cluster(name.uri), seconds=choice.seconds
     )
     document = KeyDerived(

@@ -1,6 +1,6 @@
 """The command `key generate`, which creates a key for one purpose and checks that every HSM has it.
 
-This file turns the options into a `KeySpec`, lets `Keys.generate` create the key, and shares it if requested. `key
+This file turns the options into a `KeySpec`, lets `NewKeys` create the key, and shares it if requested. `key
 import`, `key unwrap` and `key derive` reuse its option parsers, its exit code and its lines of output.
 """
 
@@ -24,7 +24,7 @@ from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_output import parse_hex
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
-from hsmctl.key.finding.listing import CreatedKeys, Keys
+from hsmctl.key.creating.generate import CreatedKeys, NewKeys
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.sync.key_coverage import KeyPresence
 from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
@@ -143,12 +143,12 @@ def generate_key(
             existing = connection.use(ExistingKeys).find_generated(replicas, spec, access, with_id=bool(key_id))
         if existing:
             report_existing(session, existing[0])
-            created = connection.use(Keys).wait_for_replicas(existing, replicas, seconds=choice.seconds)
+            created = connection.use(NewKeys).wait_for_replicas(existing, replicas, seconds=choice.seconds)
         else:
             # Refuse what CloudHSM's limits rule out, and sharing that cannot be granted, before anything is created.
             connection.use(CloudHsmLimits).check(replicas, f"create {label}", lambda hsm: hsm.generate_limit(spec))
             check_access(choice, access, spec.label, allow_duplicate=allow_duplicate)
-            created = connection.use(Keys).generate(
+            created = connection.use(NewKeys).generate(
                 replicas, spec, seconds=choice.seconds, allow_duplicate=allow_duplicate, access=access
             )
         # The key to share is the secret key, or the private key of a pair: False sorts before True.

@@ -36,9 +36,9 @@ from hsmctl.key.commands.generate import (
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
 from hsmctl.key.creating.importing import KeyImportExport
-from hsmctl.key.finding.listing import Keys
 from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
@@ -346,7 +346,7 @@ def show_imported(
         measured: The key with its size and check value, for a token that does not list those.
     """
     replicas = choice.whole_cluster()
-    created = session.connection.use(Keys).wait_for_replicas((key,), replicas, seconds=choice.seconds)
+    created = session.connection.use(NewKeys).wait_for_replicas((key,), replicas, seconds=choice.seconds)
     row = key_row(measured or key, fingerprint=created.fingerprint(key))
     document = ImportedKey(
         key=row,

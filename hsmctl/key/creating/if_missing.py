@@ -43,7 +43,7 @@ class ExistingKeys(Service):
     def find_generated(
         self, replicas: Sequence[Replica], spec: KeySpec, access: KeyAccess, *, with_id: bool
     ) -> tuple[Key, ...]:
-        """Return the secret key, or the two halves, in the order in which `Keys.generate` does."""
+        """Return the secret key, or the two halves, in the order in which `NewKeys.generate` does."""
 
         def find(_: Replica, token: Token) -> list[Key]:
             holders = KeySearch.for_token(token).find_labels([spec.label])

@@ -19,9 +19,8 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, find
-from hsmctl.key.changing.share import only_report
 from hsmctl.key.creating.shared_labels import SharedLabels
-from hsmctl.key.finding.cli_reports import ClusterKeys, advise_cli_approval, report_by_reference
+from hsmctl.key.finding.cli_reports import ClusterKeys, advise_cli_approval, only_report, report_by_reference
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.cli_key_words import generate_words, unwrap_words
 from hsmctl.key.rules.key_access import KeyAccess

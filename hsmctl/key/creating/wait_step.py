@@ -23,6 +23,7 @@ from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.connection import Service
+from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.finding.listing import Keys
 from hsmctl.key.planned_tokens import token_uses
 from hsmctl.key.rules.change_steps import KeyAction
@@ -112,18 +113,17 @@ class ReplicationCheck(Service):
         Raises Partial if another HSM does not list them in time or cannot be read, or if required evidence is missing.
         """
         inputs = _CheckInputs.of(step.inputs)
-        service = self.use(Keys)
         cluster_id = inputs.to_cluster
         target = self.connection.replicas.planned(inputs.to, cluster_id, inputs.to_chosen_user or "")
         replicas = self.connection.replicas.for_keys(self.account.cluster(cluster_id), target.user)
         cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in with_crypto_user(cluster_replicas, target.user) if replica != target]
         yield f"checking {', '.join(replica.name for replica in (target, *others))}"
-        listed = service.search(
+        listed = self.use(Keys).search(
             [target], lambda _, search: search.find_identities(inputs.identities), seconds=seconds_left()
         )
         keys = _find_keys(inputs.identities, listed, target)
-        created = service.wait_for_replicas(keys, (target, *others), seconds=seconds_left())
+        created = self.use(NewKeys).wait_for_replicas(keys, (target, *others), seconds=seconds_left())
         if created.missing_on:
             what = f"not every HSM of {cluster_id} lists the copied keys"
             present_on = ", ".join(created.seen_on) or "none"

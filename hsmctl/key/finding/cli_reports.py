@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.base.alarm import alarm, time_limit_error
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import DeviceError, HsmctlError, NotFound
+from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, NotFound
 from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import list_names
 from hsmctl.connection import Service
@@ -265,3 +265,24 @@ def _public_digest(key: ReportedKey) -> bytes:
     names = ("modulus", "public-exponent") if key.key_type == "rsa" else ("ec-point",)
     parts = filter(None, (from_hex(str(key.attributes.get(name, ""))) for name in names))
     return hashlib.sha256(b"".join(map(usual_encoding, parts))).digest()
+
+
+def only_report(session: CliSession, key: Key) -> ReportedKey:
+    """Fetch cloudhsm-cli's report of a key.
+
+    Raises Conflict if cloudhsm-cli does not list the key exactly once.
+    """
+    return single_report(key, reports_for(session, [key]))
+
+
+def single_report(key: Key, listed: Reports) -> ReportedKey:
+    """Return the one report about a key among `listed`, or raise Conflict."""
+    reports = matching_reports(key, listed)
+    if len(reports) != 1:
+        why = f"cloudhsm-cli lists {len(reports)} keys with its class, id and label"
+        raise Conflict(
+            f"cannot find {key.identity.object_class} {key.identity}",
+            why,
+            Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
+        )
+    return reports[0]

@@ -16,7 +16,7 @@ from hsmctl.cluster.approvals import ApprovalRequest, Approvals
 from hsmctl.connection import Service
 from hsmctl.host.rules.quorum import KEY_USAGE, approvals
 from hsmctl.host.rules.user import Role
-from hsmctl.key.changing.share import only_report
+from hsmctl.key.finding.cli_reports import only_report
 from hsmctl.key.finding.public_keys import known_public_key, reported_public_key
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import is_valid_token_signature
