@@ -38,7 +38,7 @@ from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.lost_keys import ExpectedBy
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_loss_ids
 from hsmctl.state.rules.observation import Observation, Scope
 from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
@@ -86,17 +86,14 @@ class KmsKeyReader(Service):
         entries = [store_entry(key, store) for store in stores for key in keys if key.store_id == store.store_id]
         imported_keys = [key for key in keys if key.origin == KmsOrigin.IMPORTED]
         if imported and imported_keys:
-            imports = self._import_records()
+            imports = self._journal_records(IMPORT_RECORD)
             entries += [imported_entry(key, imports, self.clock.now()) for key in imported_keys]
         return KmsKeyList(entries=tuple(entries), unknown=(_describe_errors(errors),) if errors else ())
 
-    def _import_records(self) -> Sequence[Mapping[str, Any]]:
-        """Return the journal's records of past imports.
-
-        They only make the suggested commands more specific, so an unreadable journal counts as empty.
-        """
+    def _journal_records(self, kind: str) -> Sequence[Mapping[str, Any]]:
+        """An unreadable journal counts as empty: advice is then less specific, and a dismissed loss is reported."""
         try:
-            return list(self.journal.summary().records_of(IMPORT_RECORD))
+            return list(self.journal.summary().records_of(kind))
         except HsmctlError:
             return ()
 
@@ -123,7 +120,9 @@ class KmsKeyReader(Service):
             for arn in unmatched_arns
         ]
         compared = KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
-        remember(self.connection.history, store.cluster_id, memory, [_observe(compared, store, self.clock.now())])
+        dismissed_ids = dismissed_loss_ids(self._journal_records(DISMISSAL_RECORD), [store.cluster_id])
+        observation = _observe(compared, store, dismissed_ids, self.clock.now())
+        remember(self.connection.history, store.cluster_id, memory, [observation])
         return compared
 
     def check_no_keys_match(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
@@ -222,16 +221,17 @@ class KmsKeyReader(Service):
         return Backing.PRESENT if key.store_id == store.store_id else Backing.ELSEWHERE
 
 
-def _observe(compared: KmsKeyList, store: KeyStore, now: datetime) -> Observation:
+def _observe(compared: KmsKeyList, store: KeyStore, dismissed_ids: set[str], now: datetime) -> Observation:
     """Return the missing backing keys in their stored form. Only a complete comparison closes earlier ones."""
     findings = tuple(
         ExpectedBy.KEY_STORE.finding(
             store.store_id,
             entry.name,
+            entry.key_id,
             f"KMS key {entry.name} has lost its backing key, so its data cannot be decrypted",
         )
         for entry in compared.entries
-        if entry.backing is Backing.MISSING
+        if entry.backing is Backing.MISSING and entry.key_id not in dismissed_ids
     )
     subjects = () if compared.unknown else (ExpectedBy.KEY_STORE.subject(store.store_id),)
     return Observation(at=now, scope=Scope(subjects=frozenset(subjects)), findings=findings)

@@ -52,6 +52,7 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.replica_check import ReplicaChecks
 from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.rules.baseline_journal import EXPLAINING_RECORDS, explain_losses
 from hsmctl.sync.rules.baseline_losses import observe_baseline
 from hsmctl.sync.rules.copies import tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -210,7 +211,18 @@ class SyncChecks(Service):
         }
         if result.exit_code is ExitCode.OK and any(token.cluster_id in unlisted_ids for token in tokens):
             raise UsageError("--min-copies cannot count HSMs", "no client host has listed the keys", ADD_CRYPTO_USER)
-        return with_requirements(result, requirements)
+        return self._explain_losses(with_requirements(result, requirements))
+
+    def _explain_losses(self, result: ComparisonResult) -> ComparisonResult:
+        """Add what the journal knows about the keys that the baseline misses."""
+        if result.baseline is None or not result.baseline.losses:
+            return result
+        try:
+            records = list(self.journal.summary().records_of(*EXPLAINING_RECORDS))
+        except HsmctlError as error:
+            _logger.warning("keys that hsmctl has deleted count as lost, because the journal was not read: %s", error)
+            return result
+        return replace(result, baseline=explain_losses(result.baseline, records, result.replicas, result.cluster_ids))
 
     def _compare(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object]

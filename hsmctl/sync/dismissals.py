@@ -25,7 +25,7 @@ from hsmctl.state.rules.certificates import (
     acceptance,
     certificate_readings,
 )
-from hsmctl.state.rules.lost_keys import is_lost_key
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.holds import check_reason
@@ -34,8 +34,8 @@ from hsmctl.sync.holds import check_reason
 class Dismissals(Service):
     """Dismisses problems, and records each dismissal with its reason in the journal.
 
-    A later check that finds the problem reports it again. A certificate stays dismissed, because reading it again tells
-    nothing new.
+    A later check that finds the problem reports it again. A certificate and a key that no HSM has stay dismissed,
+    because reading them again tells nothing new.
     """
 
     def dismiss(self, cluster: Cluster, name: str, reason: str) -> tuple[str, ...]:
@@ -76,7 +76,8 @@ class Dismissals(Service):
             why = f"stored problems: {list_names(sorted(open_names)) or 'none'}"
             raise Conflict(what, why, Command("status", cluster=cluster_id))
         record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
-        self.journal.append("problem-dismissed", {**record, "what": f"dismissed {name}: {reason}"})
+        loss_ids = [loss_id_of(finding) for finding in dismissed if is_lost_key(finding)]
+        self.journal.append(DISMISSAL_RECORD, {**record, "losses": loss_ids, "what": f"dismissed {name}: {reason}"})
         # `sightings` says what became of each problem. `follows` is the position of the newest observation that was
         # read: a problem that another check has found since then stays open.
         observation = Observation(

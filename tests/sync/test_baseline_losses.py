@@ -9,6 +9,8 @@ from support.world import CLUSTER, HSMS, World, aes, seed_keys
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import CliMode
+from hsmctl.token.rules.key_record import deletion_record
+from hsmctl.token.rules.replica import Replica
 
 
 @pytest.fixture
@@ -115,3 +117,40 @@ def test_a_key_that_other_hsms_have_is_only_missing(scene):
     scene.true.keys = (replace(scene.true.keys[0], label="db-kek-000", coverage="inconsistent"),)
     assert scene.hsmctl("sync check --baseline keys.json").code == 1
     assert "baseline" not in scene.hsmctl("status").out
+
+
+def test_a_loss_gets_no_advice_to_save_the_baseline(scene):
+    assert "--save-baseline" not in scene.hsmctl("sync check --baseline keys.json").err
+
+
+def test_a_dismissal_lasts_for_the_keys_that_it_covered(found):
+    found.hsmctl("sync dismiss baseline --reason retired")
+    assert found.hsmctl("sync check --baseline keys.json").code == 1
+    assert found.hsmctl("status").code == 0
+    del found.world.tokens.held[CLUSTER][0]
+    found.hsmctl("sync check --baseline keys.json")
+    status = found.hsmctl("status").out
+    assert "Key db-kek-001 is gone" in status
+    assert "db-kek-000" not in status
+
+
+@pytest.fixture
+def deleted(scene):
+    record = deletion_record(seed_keys()[0], Replica.implied(CLUSTER))
+    scene.world.journal.append("key-deleted", record | {"os_user": "ann"})
+    return scene
+
+
+def test_a_deletion_by_hsmctl_fails_only_the_check_against_the_file(deleted):
+    ran = deleted.hsmctl("sync check --baseline keys.json")
+    assert ran.code == 1
+    assert "db-kek-000 (secret-key) was deleted with hsmctl by ann" in ran.out
+    assert deleted.hsmctl("status").code == 0
+
+
+def test_the_advice_saves_an_outdated_baseline_anew(deleted):
+    advice = deleted.hsmctl("sync check --baseline keys.json").err.rpartition("next: hsmctl ")[2]
+    assert deleted.hsmctl(advice).code == 0
+    ran = deleted.hsmctl("sync check --baseline keys.json")
+    assert ran.code == 0
+    assert "--save-baseline" not in ran.err

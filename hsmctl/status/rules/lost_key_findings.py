@@ -39,7 +39,7 @@ def _may_use_cluster(store_id: str, facts: Facts) -> bool:
 
 
 def _loss_problem(losses: Sequence[OpenProblem], topic: StatusTopic, check: Command, cluster_id: str) -> Problem:
-    first, *others = (loss.finding for loss in losses)
+    first, *others = {loss.finding.name: loss.finding for loss in losses}.values()
     says = first.says
     if others:
         says += f" (also {list_names([other.name for other in others])})"

@@ -8,9 +8,8 @@ those that the configured user saw, and `further_keys` those that only other cry
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.documents import json_document
@@ -20,7 +19,7 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.typed_json import StoredForm, read_as
-from hsmctl.sync.rules.replicas.baseline import Baseline, KeyValues
+from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineKey, keys_of_name
 from hsmctl.token.rules.key import Identity, Material
 
 _SCHEMA = "hsmctl/sync.baseline@1"
@@ -68,9 +67,9 @@ def save_baseline(path: Path, baseline: Baseline) -> None:
     write_output(path, BASELINE_FILE, json.dumps(document, indent=1).encode() + b"\n")
 
 
-def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
+def _key_entries(keys: Sequence[BaselineKey]) -> Iterator[Mapping[str, object]]:
     """Yield the JSON object of each key, with its id, label and digests in hex."""
-    for identity, materials in keys.items():
+    for identity, materials, key_type in keys:
         fingerprints = [
             {"kind": material.kind.value, "by": material.by, "digest": material.digest.hex()}
             for material in sorted(materials)
@@ -79,26 +78,23 @@ def _key_entries(keys: KeyValues) -> Iterator[Mapping[str, object]]:
             "class": identity.object_class.value,
             "id": identity.key_id.hex(),
             "label": identity.label.hex(),
+            "type": key_type,
             "fingerprints": fingerprints,
         }
 
 
-class _BaselineKey(NamedTuple):
-    identity: Identity
-    fingerprints: frozenset[Material]
+def _single_keys(entries: list[BaselineKey]) -> Sequence[BaselineKey]:
+    """Before 0.7.0, all keys with one name shared an entry."""
+    return [key for entry in entries for key in keys_of_name(entry.identity, entry.fingerprints, entry.key_type)]
 
 
-def _key_values(keys: list[_BaselineKey]) -> KeyValues:
-    return dict(keys)
-
-
-def _key_values_by_user(keys_by_user: Mapping[str, list[_BaselineKey]]) -> Mapping[str, KeyValues]:
-    return {user: dict(keys) for user, keys in keys_by_user.items()}
+def _single_keys_by_user(entries_by_user: Mapping[str, list[BaselineKey]]) -> Mapping[str, Sequence[BaselineKey]]:
+    return {user: _single_keys(entries) for user, entries in entries_by_user.items()}
 
 
 _FORMS = (
-    StoredForm(Baseline, types={"keys": _key_values, "further_keys": _key_values_by_user}),
-    StoredForm(_BaselineKey, names={"identity": ""}),
+    StoredForm(Baseline, types={"keys": _single_keys, "further_keys": _single_keys_by_user}),
+    StoredForm(BaselineKey, names={"identity": "", "key_type": "type"}),
     StoredForm(Identity, names={"object_class": "class", "key_id": "id"}),
     StoredForm(Material, required=["by"]),
 )

@@ -24,6 +24,7 @@ from hsmctl.base.text_format import (
     join_first_names,
     list_names,
     pluralize,
+    printable,
     short_label,
     user_names,
 )
@@ -40,7 +41,7 @@ from hsmctl.sync.commands.evidence_report import (
 from hsmctl.sync.replica_check import MAX_READS
 from hsmctl.sync.rules.copies import ScarceKey
 from hsmctl.sync.rules.key_scope import KeyScope
-from hsmctl.sync.rules.replicas.baseline import BaselineChanges
+from hsmctl.sync.rules.replicas.baseline import BaselineChanges, BaselineDifference, KeyFate
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import VisibleScope
 from hsmctl.sync.rules.replicas.remarks import remarks
@@ -122,6 +123,16 @@ class ScarceRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class BaselineKeyRow:
+    """A key that is no longer as the baseline has it."""
+
+    key: str
+    fate: KeyFate
+    """`deleted` means by hsmctl; a key that another program has deleted is `lost`."""
+    says: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BaselineRow:
     """The changes since a baseline, which is a list of keys that `--save-baseline` has saved."""
 
@@ -129,7 +140,9 @@ class BaselineRow:
     gone: tuple[str, ...]
     """Keys that no replica holds now."""
     changed: tuple[str, ...]
-    """Names that now belong to a different key value."""
+    """Keys that have another label or id, and names that now belong to another key."""
+    keys: tuple[BaselineKeyRow, ...]
+    """What has become of each key in `gone` and `changed`."""
     new: int
     not_compared: int
     """Keys that still exist, but have no comparable check value."""
@@ -246,6 +259,24 @@ def _scarce_row(row: ScarceKey) -> ScarceRow:
     )
 
 
+def _baseline_key_row(difference: BaselineDifference) -> BaselineKeyRow:
+    identity = difference.key.identity
+    renamed_to = difference.renamed_to
+    if renamed_to and renamed_to.label == identity.label:
+        says = "has another id"
+    elif renamed_to:
+        says = f"was renamed to {short_label(str(renamed_to))}"
+    elif difference.fate is KeyFate.DELETED:
+        says = f"was deleted with hsmctl by {printable(difference.deleted_by)}"
+    elif difference.fate is KeyFate.DISMISSED:
+        says = "is missing, and was dismissed"
+    elif difference.is_replaced:
+        says = "has a different key value"
+    else:
+        says = "is missing"
+    return BaselineKeyRow(key=_name_with_class(identity), fate=difference.fate, says=says)
+
+
 def _baseline_row(changes: BaselineChanges) -> BaselineRow:
     gone = tuple(map(_name_with_class, changes.gone))
     changed = tuple(map(_name_with_class, changes.changed))
@@ -253,6 +284,7 @@ def _baseline_row(changes: BaselineChanges) -> BaselineRow:
         taken_at=changes.taken_at,
         gone=gone,
         changed=changed,
+        keys=tuple(map(_baseline_key_row, changes.differences)),
         new=changes.new,
         not_compared=changes.not_compared,
         unread_users=changes.unread_users,
@@ -462,8 +494,9 @@ def _baseline_lines(baseline: BaselineRow) -> Iterator[str]:
     if baseline.not_compared:
         counts += f", {baseline.not_compared:,} compared by name only"
     yield f"since the baseline of {instant(baseline.taken_at)}: {counts}"
-    yield from (f"{Mark.BAD.glyph} {short_label(name)} is missing" for name in baseline.gone)
-    yield from (f"{Mark.DIFFERENT.glyph} {short_label(name)} has a different key value" for name in baseline.changed)
+    for row in sorted(baseline.keys, key=lambda row: row.fate is not KeyFate.LOST):
+        mark = Mark.BAD if row.fate is KeyFate.LOST else Mark.DIFFERENT
+        yield f"{mark.glyph} {short_label(row.key)} {row.says}"
 
 
 def _unproven_table(unproven: Sequence[UnprovenRow], page: Page) -> list[str]:

@@ -10,7 +10,7 @@ from typing import TypeVar
 import click
 
 from hsmctl.aws.cluster_section import unmatched_sections
-from hsmctl.base.command import Command
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.fix import Fix
@@ -37,6 +37,7 @@ from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.token.rules.replica import inventories_of
 
 T = TypeVar("T")
 _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
@@ -334,6 +335,9 @@ def _show_comparison(session: Session, result: ComparisonResult, request: SyncRe
     view = _view_for_exit_code(CHECK, request, result.exit_code)
     code = session.show(view, answer, region=region, warnings=warnings, code=result.exit_code)
     _suggest_next_check(session, result, request)
+    if result.has_outdated_baseline:
+        options = {"--baseline": "", "--save-baseline": request.requirements.baseline_path}
+        session.suggest(Command("sync check", cluster=SAME_CLUSTER, options=options, repeats=True))
     return code
 
 
@@ -393,6 +397,7 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
         )
     if report.unread_keys:
         raise Unreachable("--save-baseline", report.unread_keys[0], "try again when every key can be read")
-    save_baseline(file, make_baseline(report.readings, session.connection.clock.now()))
+    listed_at = min(inventory.taken_at for inventory in inventories_of(report.readings))
+    save_baseline(file, make_baseline(report.readings, listed_at))
     if not keys_changed:
         session.connection.use(SyncChecks).accept_losses(result, str(file.resolve()))

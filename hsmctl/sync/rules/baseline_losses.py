@@ -24,17 +24,15 @@ def observe_baseline(result: ComparisonResult, path: str, now: datetime) -> Obse
     disputed_names = {
         finding.name for cluster in result.clusters for finding in cluster.report.problems if finding.references
     }
-    fates = dict.fromkeys(map(str, changes.changed), "has another value") | dict.fromkeys(
-        map(str, changes.gone), "is gone"
-    )
-    since = f"since the baseline of {instant(changes.taken_at)}"
-    findings = tuple(
-        ExpectedBy.BASELINE.finding(path, name, f"Key {short_label(name)} {fate} {since}")
-        for name, fate in fates.items()
-        if name not in disputed_names
-    )
+    findings = []
+    for loss in changes.losses:
+        name = str(loss.key.identity)
+        fate = "has another value" if loss.is_replaced else "is gone"
+        says = f"Key {short_label(name)} {fate} since the baseline of {instant(changes.taken_at)}"
+        if name not in disputed_names:
+            findings.append(ExpectedBy.BASELINE.finding(path, name, loss.loss_id, says))
     subjects = () if changes.unread_users else (ExpectedBy.BASELINE.subject(path),)
-    observation = Observation(at=now, scope=Scope(subjects=frozenset(subjects)), findings=findings)
+    observation = Observation(at=now, scope=Scope(subjects=frozenset(subjects)), findings=tuple(findings))
     if findings:
         return replace(observation, verdict=SyncVerdict.NOT_IN_SYNC, says=result.says)
     return observation

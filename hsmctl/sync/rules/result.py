@@ -83,6 +83,14 @@ class ComparisonResult:
         """Whether every replica has returned all objects of the users who logged in."""
         return not self.report.unreadable and self.report.unread_keys == self.report.user_failures
 
+    @property
+    def has_outdated_baseline(self) -> bool:
+        """Whether the baseline differs, but saving it anew would forget no loss."""
+        changes = self.baseline
+        if changes is None or changes.kept or changes.losses or changes.unread_users:
+            return False
+        return self.has_whole_listings
+
 
 SyncResult = EvidenceResult | ComparisonResult
 """The result of any sync check. Each of the two kinds has its own JSON schema."""

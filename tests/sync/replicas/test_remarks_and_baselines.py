@@ -76,7 +76,7 @@ def test_only_a_key_whose_appearance_was_seen_is_healing_and_only_for_a_while() 
 
 
 def test_a_baseline_shows_what_is_gone_everywhere_and_what_was_replaced() -> None:
-    then = make_baseline([reading("a", key("kept"), key("gone"), key("replaced"))], NOW)
+    then = make_baseline([reading("a", key("kept"), key("gone", digest=b"gone"), key("replaced", digest=b"old"))], NOW)
     now = [reading(name, key("kept"), key("replaced", digest=b"else"), key("new")) for name in "ab"]
     found = changes_since(then, now)
 

@@ -2,24 +2,49 @@
 
 If every HSM has lost the same key, the HSMs still agree; only `sync check --baseline` notices.
 
-Each crypto user is compared separately, so that the keys of one who cannot log in are not called missing. A key counts
-as changed only if its old and new fingerprints can be compared and none of them is the same.
+Keys are matched one to one: by name and value, then by value alone, then by name alone. Each crypto user is compared
+separately, so that the keys of one who cannot log in are not called missing.
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from enum import StrEnum
+from hashlib import sha256
+from itertools import chain, zip_longest
+from typing import NamedTuple
 
 from hsmctl.sync.rules.replicas.user_keys import added_keys_by_user
-from hsmctl.token.rules.key import Identity, Key, Material
+from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind
 from hsmctl.token.rules.replica import Inventory, Reading, inventories_of
 
-Materials = frozenset[Material]
-"""The fingerprints of one key on all replicas."""
-KeyValues = Mapping[Identity, Materials]
-"""The fingerprints of each key, by the key's identity."""
+
+class BaselineKey(NamedTuple):
+    """One key, with its fingerprints on all replicas."""
+
+    identity: Identity
+    fingerprints: frozenset[Material]
+    key_type: str = ""
+    """Empty for a certificate, and in a baseline from before 0.7.0."""
+
+    def has_value_of(self, other: BaselineKey) -> bool:
+        """Return whether both have the same class, type and value."""
+        return (
+            self.identity.object_class is other.identity.object_class
+            and not self._has_another_type(other)
+            and not self.fingerprints.isdisjoint(other.fingerprints)
+        )
+
+    def differs_from(self, other: BaselineKey) -> bool:
+        """Return whether these are known to be different keys."""
+        shared_methods = {*map(_method, self.fingerprints)} & {*map(_method, other.fingerprints)}
+        return self._has_another_type(other) or (bool(shared_methods) and not self.has_value_of(other))
+
+    def _has_another_type(self, other: BaselineKey) -> bool:
+        return len({self.key_type, other.key_type} - {""}) > 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,12 +52,49 @@ class Baseline:
     """The keys at one moment."""
 
     taken_at: datetime
-    keys: KeyValues
+    keys: Sequence[BaselineKey]
     """The keys that each replica's own crypto user saw."""
     user: str = ""
     """The name of that user, if all replicas had the same; hsmctl 0.2.0 and earlier did not store it."""
-    further_keys: Mapping[str, KeyValues] = field(default_factory=dict)
+    further_keys: Mapping[str, Sequence[BaselineKey]] = field(default_factory=dict)
     """By further crypto user, the keys that no user before it saw."""
+
+
+class KeyFate(StrEnum):
+    """What has become of a key that is no longer as the baseline has it."""
+
+    LOST = "lost"
+    RENAMED = "renamed"
+    DELETED = "deleted"
+    """By hsmctl."""
+    DISMISSED = "dismissed"
+
+
+@dataclass(frozen=True, slots=True)
+class BaselineDifference:
+    """A key that is no longer as the baseline has it."""
+
+    key: BaselineKey
+    fate: KeyFate = KeyFate.LOST
+    renamed_to: Identity | None = None
+    deleted_by: str = ""
+    is_replaced: bool = False
+    """Whether a different key, which the baseline lacks, has its name."""
+    number: int = 0
+    """Tells apart the differences of keys that look alike."""
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether neither its value nor its name lives on."""
+        return self.renamed_to is None and not self.is_replaced
+
+    @property
+    def loss_id(self) -> str:
+        """The word for exactly this key, which a dismissal stores."""
+        object_class, key_id, label = self.key.identity
+        digests = sorted(material.digest.hex() for material in self.key.fingerprints)
+        words = (object_class, key_id.hex(), label.hex(), *digests, str(self.number))
+        return sha256(" ".join(words).encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,12 +102,10 @@ class BaselineChanges:
     """The changes since a baseline."""
 
     taken_at: datetime
-    gone: tuple[Identity, ...]
-    """Keys that no readable replica holds now, sorted by label."""
-    changed: tuple[Identity, ...]
-    """Names that now belong to a different key value, sorted by label."""
-    new: int
-    """Number of new keys."""
+    differences: tuple[BaselineDifference, ...]
+    """Sorted by label."""
+    new_keys: tuple[BaselineKey, ...]
+    """The keys that a user of the baseline lists now, and that match none of its keys."""
     not_compared: int
     """Number of keys that still exist, but whose values cannot be compared."""
     unread_users: tuple[str, ...] = ()
@@ -54,109 +114,186 @@ class BaselineChanges:
     """The users who now list keys of their own, and of whom the baseline has nothing."""
 
     @property
+    def gone(self) -> tuple[Identity, ...]:
+        """The keys that no readable replica holds now, for whatever reason."""
+        return tuple(difference.key.identity for difference in self.differences if difference.is_gone)
+
+    @property
+    def changed(self) -> tuple[Identity, ...]:
+        """The keys with another name, and the names of another key."""
+        return tuple(difference.key.identity for difference in self.differences if not difference.is_gone)
+
+    @property
+    def new(self) -> int:
+        """The number of new keys."""
+        return len(self.new_keys)
+
+    @property
+    def losses(self) -> tuple[BaselineDifference, ...]:
+        """The differences that nothing explains."""
+        return tuple(difference for difference in self.differences if difference.fate is KeyFate.LOST)
+
+    @property
     def kept(self) -> bool:
         """Whether every key of the baseline still exists, without a known change."""
-        return not self.gone and not self.changed
+        return not self.differences
 
 
 def make_baseline(readings: Sequence[Reading], taken_at: datetime) -> Baseline:
     """Return a baseline of the token keys in these readings. Unreadable replicas are ignored."""
     inventories = inventories_of(readings)
     own_users = {inventory.users[0] for inventory in inventories}
-    own_keys: list[Key] = []
-    further_keys: dict[str, list[Key]] = {}
+    own_listings = []
+    further_listings = defaultdict(list)
     for inventory in inventories:
-        # The replica's own user comes first; each further user has only the keys that it adds.
         (_, keys), *further_additions = added_keys_by_user(inventory.by_user)
-        own_keys += keys
+        own_listings.append(keys)
         for user, added_keys in further_additions:
-            further_keys.setdefault(user, []).extend(added_keys)
+            further_listings[user].append(added_keys)
     return Baseline(
         taken_at=taken_at,
-        keys=_fingerprints_by_identity(own_keys),
+        keys=_join_listings(own_listings),
         user=own_users.pop() if len(own_users) == 1 else "",
-        further_keys={user: _fingerprints_by_identity(keys) for user, keys in further_keys.items()},
+        further_keys={user: _join_listings(listings) for user, listings in further_listings.items()},
     )
 
 
+def keys_of_name(identity: Identity, materials: Iterable[Material], key_type: str, least: int = 1) -> list[BaselineKey]:
+    """Return the keys that these fingerprints of one name stand for. Two that can be compared are of two keys."""
+    materials_by_method = defaultdict(list)
+    for material in sorted(materials):
+        materials_by_method[_method(material)].append(material)
+    rows = zip_longest([None] * least, *materials_by_method.values())
+    return [BaselineKey(identity, frozenset(filter(None, row)), key_type) for row in rows]
+
+
 def changes_since(
-    earlier_baseline: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()
+    baseline: Baseline, readings: Sequence[Reading], unlisted_users: Collection[str] = ()
 ) -> BaselineChanges:
     """Return the changes from a baseline to these readings.
 
-    Each key of the baseline is stored under one user, and the first case that applies decides. It is unchanged if any
-    user on any replica now sees it with one of its old fingerprints, because it then still exists. It is gone if the
-    user under which it is stored no longer lists it on any replica. It is changed if its old and new fingerprints are
-    comparable, and otherwise it is not compared.
-
-    A key is new if a user of the baseline lists it now, and the baseline has it under no user. The keys of a user that
-    the baseline lacks are not counted as new; that user is named in `uncovered_users`.
+    A value counts whoever sees it now. A mere name counts only if the same user still sees it.
 
     Args:
         unlisted_users: The crypto users whose keys the readings lack. Their keys in the baseline are not compared.
     """
     inventories = inventories_of(readings)
-    all_keys = _fingerprints_by_identity(key for inventory in inventories for key in inventory.keys)
-    current_identities: set[Identity] = set()
-    gone: set[Identity] = set()
-    changed: set[Identity] = set()
-    not_compared: set[Identity] = set()
-    unread_users = []
-    keys_by_user = {earlier_baseline.user: earlier_baseline.keys, **earlier_baseline.further_keys}
-    for user, earlier_keys in keys_by_user.items():
+    keys_by_user = {baseline.user: baseline.keys, **baseline.further_keys}
+    names_by_user = {user: _names_seen_by(user, inventories) for user in keys_by_user if user not in unlisted_users}
+    present = _PresentKeys(_join_listings(inventory.keys for inventory in inventories))
+    unmatched = [(user, key) for user, keys in keys_by_user.items() for key in present.take_unchanged(keys)]
+
+    differences = []
+    without_value = []
+    for user, key in unmatched:
         if user in unlisted_users:
-            if earlier_keys:
-                unread_users.append(user)
             continue
-        current_keys = _fingerprints_by_identity(key for inventory in inventories for key in _keys_of(user, inventory))
-        current_identities.update(current_keys)
-        for identity, materials in earlier_keys.items():
-            if materials & all_keys.get(identity, frozenset()):
-                continue
-            if identity not in current_keys:
-                gone.add(identity)
-            elif _are_comparable(materials, current_keys[identity]):
-                changed.add(identity)
-            else:
-                not_compared.add(identity)
-    current_further_keys = make_baseline(readings, earlier_baseline.taken_at).further_keys
+        if renamed := present.take_value(key):
+            differences.append(BaselineDifference(key, KeyFate.RENAMED, renamed.identity))
+        else:
+            without_value.append((user, key))
+
+    not_compared = 0
+    loss_counts: Counter[BaselineKey] = Counter()
+    for user, key in without_value:
+        namesake = present.take_name(key) if key.identity in names_by_user[user] else None
+        if namesake and not key.differs_from(namesake):
+            not_compared += 1
+        else:
+            differences.append(BaselineDifference(key, is_replaced=bool(namesake), number=loss_counts[key]))
+            loss_counts[key] += 1
+
+    covered_names = set(chain.from_iterable(names_by_user.values()))
+    further_keys = make_baseline(readings, baseline.taken_at).further_keys
     return BaselineChanges(
-        taken_at=earlier_baseline.taken_at,
-        gone=tuple(sorted(gone, key=_by_label)),
-        changed=tuple(sorted(changed, key=_by_label)),
-        new=len(current_identities.difference(*keys_by_user.values())),
-        not_compared=len(not_compared),
-        unread_users=tuple(unread_users),
-        uncovered_users=tuple(user for user, keys in current_further_keys.items() if keys and user not in keys_by_user),
+        taken_at=baseline.taken_at,
+        differences=tuple(sorted(differences, key=_by_label)),
+        new_keys=tuple(key for key in present.unmatched.elements() if key.identity in covered_names),
+        not_compared=not_compared,
+        unread_users=tuple(user for user, keys in keys_by_user.items() if keys and user in unlisted_users),
+        uncovered_users=tuple(user for user, keys in further_keys.items() if keys and user not in keys_by_user),
     )
 
 
-def _keys_of(user: str, inventory: Inventory) -> Sequence[Key]:
-    """Return the keys that a user of the baseline sees now.
+class _PresentKeys:
+    """Today's keys, from which each key of the baseline takes its match."""
 
-    An empty name means the replica's own user. If the user did not read this replica, all its keys count.
-    """
-    return inventory.by_user.get(user or inventory.users[0], inventory.keys)
+    def __init__(self, keys: Iterable[BaselineKey]) -> None:
+        self._counts = Counter(keys)
+        self.unmatched = self._counts.copy()
+        self._by_name: dict[Identity, list[BaselineKey]] = defaultdict(list)
+        self._by_value: dict[Material, list[BaselineKey]] = defaultdict(list)
+        for key in self._counts:
+            self._by_name[key.identity].append(key)
+            for material in key.fingerprints:
+                self._by_value[material].append(key)
+
+    def take_unchanged(self, keys: Iterable[BaselineKey]) -> list[BaselineKey]:
+        """Match one user's keys by name and value, and return the rest.
+
+        Two users may take the same key, because a listing cannot tell their two imports from one shared key.
+        """
+        available = self._counts.copy()
+        rest = []
+        for key in keys:
+            unchanged = (same for same in self._with_value(key) if same.identity == key.identity)
+            if match := take_first(available, unchanged):
+                self.unmatched[match] -= 1
+            else:
+                rest.append(key)
+        return rest
+
+    def take_value(self, key: BaselineKey) -> BaselineKey | None:
+        """Take a key with the same value."""
+        return take_first(self.unmatched, self._with_value(key))
+
+    def take_name(self, key: BaselineKey) -> BaselineKey | None:
+        """Take a key with the same name, preferring one that may be the same key."""
+        namesakes = [namesake for namesake in self._by_name[key.identity] if self.unmatched[namesake] > 0]
+        self._by_name[key.identity] = namesakes  # thousands of keys can have one label
+        return take_first(self.unmatched, sorted(namesakes, key=key.differs_from))
+
+    def _with_value(self, key: BaselineKey) -> list[BaselineKey]:
+        return [same for material in key.fingerprints for same in self._by_value[material] if key.has_value_of(same)]
 
 
-def _fingerprints_by_identity(keys: Iterable[Key]) -> KeyValues:
-    """Return the fingerprints of these keys by identity, without session keys."""
-    materials_by_key: dict[Identity, set[Material]] = {}
-    for key in keys:
-        if key.session:
-            continue
-        materials = materials_by_key.setdefault(key.identity, set())
-        if key.material:
-            materials.add(key.material)
-    return {identity: frozenset(materials) for identity, materials in materials_by_key.items()}
+def take_first(available: Counter[BaselineKey], candidates: Iterable[BaselineKey]) -> BaselineKey | None:
+    """Return the first candidate that is still available, and count it as taken."""
+    for candidate in candidates:
+        if available[candidate] > 0:
+            available[candidate] -= 1
+            return candidate
+    return None
 
 
-def _are_comparable(earlier: Materials, current: Materials) -> bool:
-    """Return whether both sets have a fingerprint of the same kind and vendor, so that a difference is real."""
-    return bool(
-        {(material.kind, material.by) for material in earlier} & {(material.kind, material.by) for material in current}
-    )
+def _names_seen_by(user: str, inventories: Iterable[Inventory]) -> set[Identity]:
+    """An empty `user` means the replica's own. If the user did not read a replica, all its keys count."""
+    listings = (inventory.by_user.get(user or inventory.users[0], inventory.keys) for inventory in inventories)
+    return {key.identity for keys in listings for key in keys}
 
 
-def _by_label(identity: Identity) -> tuple[bytes, str, bytes]:
+def _join_listings(listings: Iterable[Sequence[Key]]) -> list[BaselineKey]:
+    """Return the token keys of several replicas, each as often as the replica with the most has it."""
+    name_counts: Counter[tuple[Identity, str]] = Counter()
+    value_counts: Counter[tuple[Identity, str, Material]] = Counter()
+    for listing in listings:
+        keys = [key for key in listing if not key.session]
+        name_counts |= Counter((key.identity, key.key_type) for key in keys)
+        value_counts |= Counter((key.identity, key.key_type, key.material) for key in keys if key.material)
+    materials = defaultdict(list)
+    for identity, key_type, material in value_counts.elements():
+        materials[identity, key_type].append(material)
+    joined = []
+    for (identity, key_type), count in name_counts.items():
+        joined += keys_of_name(identity, materials[identity, key_type], key_type, count)
+    return joined
+
+
+def _method(material: Material) -> tuple[MaterialKind, str]:
+    """Only fingerprints of the same kind and vendor can be compared."""
+    return material.kind, material.by
+
+
+def _by_label(difference: BaselineDifference) -> tuple[bytes, str, bytes]:
+    identity = difference.key.identity
     return identity.label, identity.object_class, identity.key_id
