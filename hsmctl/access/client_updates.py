@@ -56,6 +56,8 @@ from hsmctl.sync.rules.last_copy import LastCopyInputs
 
 _LEFT_BEHIND = "clients_left_behind"
 """The result that names the hosts which an update has left without a valid address, as a JSON list."""
+_NOT_UPDATED = "clients_not_updated"
+"""The result that names the hosts whose failed update the operator has accepted."""
 _LAST_ACTIONS = (
     ClusterAction.WAIT_HSM,
     ClusterAction.WAIT_GONE,
@@ -74,6 +76,8 @@ class UpdateInputs(Inputs):
     """Their names, as a JSON list."""
     leaving: tuple[str, ...] = ()
     """The ids of the HSMs that later steps delete."""
+    allow_failure: str | None = None
+    """The reason, given to `operation resume`, for going on without the hosts whose update fails."""
 
 
 class RequiredHosts(StrEnum):
@@ -208,7 +212,13 @@ class ClientUpdates(Service):
     def extend_playbook(self, playbook: Playbook) -> Playbook:
         """Return the cluster playbook, extended by the update step and by the final report on the hosts."""
         update = Runner(
-            self._update, lambda _, __: None, uses=_update_uses, impact=Impact.REPLACES, checks=checked_by_step
+            self._update,
+            lambda _, __: None,
+            uses=_update_uses,
+            impact=Impact.REPLACES,
+            checks=checked_by_step,
+            reasons={ALLOW_STALE: "allow_failure"},
+            upgrade=_without_reason,
         )
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
@@ -273,12 +283,14 @@ class ClientUpdates(Service):
         )
         outcomes = dict(fan_out(names, work, clock=self.clock))
         errors = {name: outcome.error for name, outcome in outcomes.items() if isinstance(outcome, Failed)}
+        if errors and inputs.allow_failure:
+            return {_NOT_UPDATED: ", ".join(sorted(errors))}
         if errors:
             failed_names = sorted(errors)
             fix = (
                 "fix what "
                 + Command("client check", *failed_names, cluster=cluster.cluster_id)
-                + " reports, and resume the operation"
+                + f" reports, and resume the operation; to go on without the update, add {ALLOW_STALE} REASON"
             )
             raise Partial(f"{list_names(failed_names)} could not be updated", str(errors[failed_names[0]]), fix)
         return {}
@@ -401,8 +413,9 @@ class ClientUpdates(Service):
 def _check_no_host_left_behind(plan: Plan, results: StepResults) -> None:
     """Raise Partial if hosts were left without a valid address, so that a script does not use them."""
     is_waived = any(check.waiver == ALLOW_STALE and check.waived for check in plan.preconditions)
-    if _LEFT_BEHIND in results and not is_waived:
-        names = json.loads(results[_LEFT_BEHIND])
+    accepted_names = results.get(_NOT_UPDATED, "").split(", ")
+    names = [name for name in json.loads(results.get(_LEFT_BEHIND, "[]")) if name not in accepted_names]
+    if names and not is_waived:
         configure = Command("client configure", *names, cluster=plan.cluster_id)
         raise Partial(
             f"no valid HSM address was found on {list_names(names)}",
@@ -569,6 +582,11 @@ def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
         inputs=UpdateInputs(hosts=json.dumps(names), leaving=leaving_ids).stored(),
         permissions=("cloudhsm:DescribeClusters",),
     )
+
+
+def _without_reason(step: Step, _: Plan) -> Step:
+    """Drop the plan's reason from an update: it was given for hosts that the step leaves out, not for a new failure."""
+    return replace(step, inputs={**step.inputs, "allow_failure": ""})
 
 
 def _update_uses(step: Step, _: StepResults) -> Uses:

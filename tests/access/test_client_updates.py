@@ -158,6 +158,19 @@ def test_a_failed_update_stops_before_the_deletion_and_is_resumed(fleet: Fleet, 
     assert set(fleet.clients.hosts["app1"]) == fleet.addresses == set(OLD[1:])
 
 
+@pytest.mark.parametrize("words", [REMOVE, ("hsm", "add")])
+def test_a_failed_update_is_accepted_only_by_the_override_of_a_resume(fleet: Fleet, words: tuple) -> None:
+    fleet.clients.errors["app2"] = Conflict("app2", "it is switched off")
+    fleet.clients.configure = lambda *_: None
+    override = ("--allow-stale-clients", "retired")
+    assert "app1 could not be updated" in fleet.run(*words, UPDATE, *override).err
+    resume = ("operation", "resume", fleet.hsmctl().operations.all()[0].operation_id, *CONFIRM)
+    assert fleet.run(*resume).code == 6
+    ran = fleet.run(*resume, *override)
+    assert ran.code == 0, ran.err
+    assert "clients not updated  app1" in ran.out
+
+
 def test_a_client_certificate_survives_a_tool_that_drops_it(fleet: Fleet) -> None:
     configure = fleet.clients.configure
 
