@@ -29,7 +29,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.password_proofs import PasswordProofs
+from hsmctl.access.password_proofs import PasswordProofs, ProofInputs
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.access.user_outage import finish_setting
 from hsmctl.aws.cluster import Cluster
@@ -249,7 +249,7 @@ class PasswordChanges(Service):
         user = RoleInputs.of(steps[0].inputs)
         if user.rotate:
             yield self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink)
-        elif is_user_repair(operation.plan):
+        elif is_user_repair(operation.plan) or ProofInputs.of(operation.plan.steps[-1].inputs).keeps_password:
             plan = self.add_stored_password_check(operation.plan, cluster, user.name)
             if plan.confirmed_by and not operation.plan.confirmed_by:
                 why = "it is no longer certain that it is the current one"

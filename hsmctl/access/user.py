@@ -312,7 +312,8 @@ class UserAccounts(AdminPlans):
             raise Conflict(f"user {user.name}", "MFA is not enabled", Command("user list", cluster=SAME_CLUSTER))
         remove = self._with_password_place(_remove_mfa_step(access, user), "", cluster)
         steps = (remove, _access_check_step(access, replace(user, mfa="")))
-        return self._repair_plan(cluster, access, f"disable MFA for {user.name}", steps, _effects_on_approver(user))
+        title = f"disable MFA for {user.name}"
+        return self._same_password_plan(cluster, access, title, steps, _effects_on_approver(user))
 
     def plan_repair(self, cluster: Cluster, access: AdminAccess, name: str, role: Role | None = None) -> Plan:
         """Plan to repair a user who differs between HSMs, in AWS's order (user guide, inconsistent values).
@@ -365,20 +366,29 @@ class UserAccounts(AdminPlans):
     def _repair_plan(
         self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
     ) -> Plan:
-        """Return a plan that sets the user's stored password again, which must not undo a change of it.
+        """Return the plan of a repair, which also runs if the host does not reach a DEGRADED HSM."""
+        return self._same_password_plan(cluster, access, title, steps, replace(effects, repair="yes"))
 
-        `add_stored_password_check` refuses, warns or asks for confirmation if the stored password may be outdated or
-        another cluster's. As a `repair`, the plan does not need a connection to DEGRADED HSMs.
-        """
-        plan = self._user_plan(cluster, access, title, steps, replace(effects, repair="yes"))
+    def _same_password_plan(
+        self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
+    ) -> Plan:
+        """Return a plan that sets the user's stored password again, which must not undo a change of it."""
+        plan = self._user_plan(cluster, access, title, steps, effects, keeps_password=True)
         plan = self.use(PasswordChanges).add_stored_password_check(plan, cluster, effects.user)
         return replace(plan, checked_actions=(AccessAction.CHANGE_PASSWORD,))
 
     def _user_plan(
-        self, cluster: Cluster, access: AdminAccess, title: str, steps: tuple[Step, ...], effects: ChangeEffects
+        self,
+        cluster: Cluster,
+        access: AdminAccess,
+        title: str,
+        steps: tuple[Step, ...],
+        effects: ChangeEffects,
+        *,
+        keeps_password: bool = False,
     ) -> Plan:
         """Return a plan that sets a password, which the quorum of the service `user` may have to approve."""
-        steps = with_proof(steps, keeps_password=bool(effects.repair))
+        steps = with_proof(steps, keeps_password=keeps_password)
         with_quorum = replace(effects, service=QuorumTopic.USER)
         warnings = (*_login_warnings(steps), *_loss_warnings(steps), *_kms_warnings(effects))
         return self._plan(cluster, access, title, steps, with_quorum, warnings)

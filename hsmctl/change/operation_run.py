@@ -37,6 +37,7 @@ from hsmctl.change.rules.event import (
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.precondition import WAITS_FOR
+from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, with_resuming_advice
 from hsmctl.change.storage import Journal
 
@@ -86,7 +87,7 @@ class OperationRun:
                 self.checks.note_pause()
         self._record("operation-finished", found=results)
         self.playbook.afterwards(operation.plan)
-        self.playbook.check_result(operation.plan, results)
+        self.playbook.check_result(operation.plan, self.checks.final_results(results))
         self.checks.check_complete()
         yield OperationFinished(operation.operation_id, results)
 
@@ -216,6 +217,7 @@ class OperationRun:
     ) -> StepResults:
         """Refuse the step if a check fails, and return what to store at its start."""
         try:
+            self._read_secrets(record, runner)
             self._check(record, results, check_times)
             if runner.before:
                 return runner.before(record.step, {**results, **record.before})
@@ -225,6 +227,16 @@ class OperationRun:
             self._close_if_over(error)
             raise
         return {}
+
+    def _read_secrets(self, record: StepRecord, runner: Runner) -> None:
+        """Ask for the secrets of a step that has guards, so that no prompt comes between those and its change."""
+        if not self.playbook.impact(record.step):
+            return
+        for secret in runner.secrets(record.step, self.operation.with_done(self._done)):
+            began = self.clock.monotonic()
+            secret.read()
+            if self.clock.monotonic() - began > PROMPT_SECONDS:
+                self.checks.note_pause()
 
     def _check(self, record: StepRecord, results: StepResults, check_times: dict[int, datetime]) -> None:
         """Make the checks that are due before a step, except those that are younger than `_CHECKS_REPEATED`.

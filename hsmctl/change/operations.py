@@ -29,6 +29,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
 from hsmctl.change.rules.precondition import ENDS_OPERATION
+from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, guarded_plan
 from hsmctl.change.storage import Journal, Locks, lock_account
 
@@ -78,7 +79,10 @@ class Operations:
         guards = (check for check in plan.checks if check.key == SafetyCheck.CONNECTED)  # it can be beside a step
         reasons = {check.waiver: check.waived for check in (*guards, *plan.preconditions) if check.waived}
         plan = replace(plan, steps=tuple(playbook.with_reasons(step, reasons) for step in plan.steps))
+        began = self.clock.monotonic()
         plan = playbook.starting(plan)
+        if self.clock.monotonic() - began > PROMPT_SECONDS:
+            unattended_since = None
         caller = self._verify_caller(plan)
         with self.locks.hold(plan.target, lock_account(plan)):
             self.check_free(plan)

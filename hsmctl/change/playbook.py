@@ -52,7 +52,7 @@ class Runner:
     uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
     """Names the files, client hosts, tokens and settings that the step still needs."""
     secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
-    """Names what the step may prompt for, so that the terminal UI can ask before the operation starts."""
+    """Names what the step may prompt for, so that it is asked for before the last checks."""
     upgrade: Callable[[Step, Plan], Step] = lambda step, _: step
     """Fills in, from the rest of the plan, what a step lacks because an earlier version stored it."""
     impact: Impact | Callable[[Step], Impact] | None = None

@@ -15,7 +15,7 @@ from dataclasses import replace
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
-from hsmctl.change.rules.impact import AFFECTS_OTHERS, REPEAT, THROUGH_HOST, Impact, guards_of
+from hsmctl.change.rules.impact import AFFECTS_OTHERS, MISSES_HSM, REPEAT, THROUGH_HOST, Impact, guards_of
 from hsmctl.change.rules.interlock import (
     AWAITS_COUNTS,
     DISCONNECTED_WAIVER,
@@ -141,7 +141,7 @@ class OperationChecks:
     def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
         """Return the present result of a check, waived if the operator has accepted this failure."""
         result = self._with_override(readers[check.key](check, results))
-        if result.key == SafetyCheck.CONNECTED and result.waived:
+        if result.key == SafetyCheck.CONNECTED and (result.waived or MISSES_HSM in result.inputs):
             self._lost_connection = result
         return result
 
@@ -170,10 +170,18 @@ class OperationChecks:
                     check = readers[guard.key](guard, results)
             except HsmctlError as error:
                 check = replace(guard, unknown=True, why=str(error))
-            if check.unknown:
+            if MISSES_HSM in check.inputs:
+                self._lost_connection = check
+            elif check.unknown:
                 _logger.warning("could not check that the change has reached every HSM: %s", check.why)
             elif not check.holds:
                 self._lost_connection = check
+
+    def final_results(self, results: StepResults) -> StepResults:
+        """Return the results of the finished operation, with `MISSES_HSM` if it may have missed an HSM."""
+        if self._lost_connection:
+            return {**results, MISSES_HSM: "yes"}
+        return results
 
     def check_complete(self) -> None:
         """Raise Partial if the finished operation may have missed an HSM."""
@@ -182,7 +190,8 @@ class OperationChecks:
             if self._plan.noun == "user":
                 sync_check += "; it cannot see a password or MFA key, so if you have replaced one, keep the old one too"
             fix = "when the host reaches every HSM: " + (_way_to_finish(self._plan, self._playbook) or sync_check)
-            raise Partial("the change is known to be only on the connected HSMs", f"{check.refusal}: {check.why}", fix)
+            why = check.why if check.holds else f"{check.refusal}: {check.why}"
+            raise Partial("the change is known to be only on the connected HSMs", why, fix)
 
     def present_plan(self, operation: Operation) -> Plan:
         """Return the plan of an open operation, with today's checks in place of the stored results.

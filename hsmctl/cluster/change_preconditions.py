@@ -22,7 +22,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice, waiv
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
-from hsmctl.change.rules.impact import IF_READABLE
+from hsmctl.change.rules.impact import IF_READABLE, MISSES_HSM
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
@@ -227,8 +227,10 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
     """
     inputs = _PreconditionInputs.of(precondition.inputs)
     quorum_values = console.quorum()[0]
-    # Setting a quorum value is the repair, so it is never refused for this.
-    if inputs.service in inconsistent_services(quorum_values) and inputs.service != QuorumTopic.QUORUM:
+    if inputs.service in inconsistent_services(quorum_values):
+        if inputs.service == QuorumTopic.QUORUM:  # this change is the repair
+            why = "the HSMs require different numbers of approvals, so approvers may have to sign more than once"
+            return replace(precondition, what="the number of approvals is known", holds=True, unknown=True, why=why)
         return replace(
             precondition,
             what="the HSMs require the same number of approvals",
@@ -262,7 +264,7 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
 
     A DEGRADED member is a DEGRADED HSM that has keys and users, unlike one whose creation failed. Only the numbers are
     compared, so a connection to such a member could hide a missing one to an ACTIVE HSM. Therefore these members are
-    required too, except for a repair.
+    required too. Only a repair goes on without them, and then ends as partial.
     """
     members = len(cluster.active_hsms)
     states = "ACTIVE"
@@ -287,6 +289,16 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
         connected_count = len(console.hsms())
     except HsmctlError as error:
         return replace(check, holds=IF_READABLE in check.inputs, unknown=True, why=str(error))
+    if members <= connected_count < cluster.member_count:
+        return replace(
+            check,
+            what="the change reaches every HSM",
+            holds=True,
+            unknown=True,
+            why=f"{console.host} is connected to {connected_count} of {cluster.member_count}; "
+            f"AWS reports {', '.join(degraded_ids)} as DEGRADED",
+            inputs={**check.inputs, MISSES_HSM: "yes"},
+        )
     return replace(check, holds=connected_count >= members, why=f"connected to {connected_count}")
 
 

@@ -10,6 +10,7 @@ from support.changes.scenes import END, Scene, run
 from support.key.clones import CLONE
 from support.world import CLUSTER, HSMS
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
 OVERRIDE = "--allow-disconnected outage"
@@ -170,3 +171,45 @@ def test_the_list_of_users_advises_a_repair_with_a_working_admin_and_a_bundle(wo
     scenes.quorum_of_two(world)
     scenes._user("admin", failures=5)(world)
     assert "--admin b --bundle approve-admin.json" in run(world, "user list").out
+
+
+def degrade_an_hsm(world):
+    *others, last = world.plane.held[CLUSTER].hsms
+    scenes._change_cluster(world, hsms=(*others, replace(last, state=HsmState.DEGRADED)))
+
+
+@pytest.mark.parametrize(
+    ("line", "fault"),
+    [
+        ("user unlock ann", scenes._user("ann", failures=5)),
+        ("user repair ann", scenes._user("ann", HSMS[:1], mfa=True)),
+        ("user replicate ann", lambda world: world.consoles.cluster.users[HSMS[0]].pop("ann")),
+    ],
+)
+@pytest.mark.parametrize(("answers", "code"), [(True, ExitCode.OK), (False, ExitCode.PARTIAL)])
+def test_a_repair_runs_beside_a_degraded_hsm_and_is_partial_if_it_misses_it(world, line, fault, answers, code):
+    healthy_user = world.consoles.cluster.users[HSMS[0]]["ann"]
+    fault(world)
+    degrade_an_hsm(world)
+    if not answers:
+        lose_an_hsm(world)
+    ran = run(world, f"{line} {END}")
+    assert ran.code == code, ran.err
+    assert world.consoles.cluster.users[HSMS[0]]["ann"] == healthy_user
+
+
+@pytest.mark.parametrize("change", [set.add, set.remove])
+def test_a_repair_is_partial_if_the_degraded_hsm_comes_or_goes_meanwhile(world, change):
+    scenes._user("ann", HSMS[:1], failures=5)(world)
+    degrade_an_hsm(world)
+    if change is set.add:
+        lose_an_hsm(world)
+    meanwhile = BeforeRecord("step-done", 1, lambda: change(world.consoles.cluster.connected, HSMS[-1]))
+    assert run(world, f"user unlock ann {END}", meanwhile).code == ExitCode.PARTIAL
+
+
+def test_disabling_mfa_is_no_repair_and_needs_the_degraded_hsm(world):
+    scenes._user("b", role="admin", mfa=True)(world)
+    degrade_an_hsm(world)
+    lose_an_hsm(world)
+    assert run(world, f"user mfa remove b {END}").code == ExitCode.CONFLICT

@@ -264,6 +264,13 @@ def test_a_resume_takes_the_override_of_a_check_that_fails_now(world):
     assert HSMS[0] not in hsm_ids(world)
 
 
+def test_the_override_of_a_resume_does_not_cover_a_last_copy_that_appears_after_its_review(world):
+    resume = interrupt(world, REMOVE)
+    ran = run(world, f"{resume} --allow-last-copy unused", Pause(lambda: scenes.LAST_COPY(world)))
+    assert ran.code == ExitCode.CONFLICT, ran.err
+    assert HSMS[0] in hsm_ids(world)
+
+
 def test_an_override_lasts_through_another_interruption(world):
     scenes.hosts_follow(world)
     resume = interrupt(world, "hsm add")

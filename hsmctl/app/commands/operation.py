@@ -11,10 +11,11 @@ import click
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind, playbook_of
 from hsmctl.base.command import Command
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clip_long_words, instant
 from hsmctl.change.operations import check_preconditions
+from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.operation import Operation, OperationState, StepRecord, StepState
 from hsmctl.change.rules.plan import confirmation_reason
 from hsmctl.change.rules.plan_summary import summarize_plan
@@ -37,6 +38,7 @@ from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import LONG, Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.cluster.rules.takeover import takeover_warning_after
+from hsmctl.connection import Connection
 from hsmctl.key.planned_tokens import PlannedTokens
 
 
@@ -174,6 +176,7 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
         )
     elif one_way_steps((record.step for record in open_operation.left), playbook) and can_ask(options):
         confirm(plan.title, open_operation.confirmation, None)
+    _ask_token_passwords(connection, open_operation, playbook)
     # The list above numbers every step, unlike a plan.
     step_lines = {record.number: f"step {record.number} of {len(plan.steps)}" for record in open_operation.left}
     events = connection.operations.resume(
@@ -188,6 +191,19 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
         region=open_operation.plan.region,
         warnings=warnings,
     )
+
+
+def _ask_token_passwords(connection: Connection, operation: Operation, playbook: Playbook) -> None:
+    """Ask now for the passwords of the tokens that the steps use, so that no prompt follows their checks."""
+    for name in sorted({name for uses in playbook.uses(operation) for name in uses.tokens if name}):
+        try:
+            replica = connection.replicas.planned(name, operation.plan.cluster_id)
+            if not connection.logins.find(replica).is_stored:
+                connection.logins.get(replica)
+        except Interrupted:
+            raise
+        except HsmctlError:  # the step reports it, if it needs this login
+            continue
 
 
 @verb("abandon", 'hsmctl operation abandon 01KAT3 --reason "done by hand"', limit=LONG)

@@ -12,6 +12,8 @@ IF_READABLE = "if_readable"
 """The name of an input that lets the check of the connections pass if cloudhsm-cli cannot be asked."""
 REPAIR = "repair"
 """The name of an input that marks the repair of a user, which needs no connection to DEGRADED HSMs."""
+MISSES_HSM = "misses_hsm"
+"""Marks a change that does not reach every HSM: as an input of a repair's guard, and in the final results."""
 REPEAT = "run the same command again"
 
 

@@ -1,14 +1,16 @@
 """Declares a password or passphrase that a step of a plan will need.
 
-On the command line a step prompts when it needs a secret. The terminal UI asks before the operation starts instead. So
-a step's runner lists its secrets as `StepSecret`, and `app/plan_secrets.py` uses them to ask for each secret and test
-it in advance.
+A prompt can take any time, so the secrets that a runner lists are read before the last checks of its step. The terminal
+UI asks for them and tests them even before the operation starts (`app/plan_secrets.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+
+PROMPT_SECONDS = 2.0
+"""If getting a secret takes longer, somebody was asked for it, by hsmctl or by a password manager."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

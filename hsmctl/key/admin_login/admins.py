@@ -23,7 +23,7 @@ from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
-from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
@@ -36,9 +36,6 @@ from hsmctl.token.rules.pkcs11_uri import SCHEME
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
     from hsmctl.host.io.cli_session import CliSession
-
-_PROMPT_SECONDS = 2.0
-"""If getting a password takes longer, somebody was asked for it."""
 
 AdminAction = Callable[["CliSession", Approval | None], None]
 """The work to do in an admin's session. It gets the session, and the quorum approval if there is one."""
@@ -69,7 +66,7 @@ class Admins(Service):
         access = AdminAccess.of(step.inputs)
         began = self.clock.monotonic()
         login = Login(access.admin, password or self.password(access))
-        if self.clock.monotonic() - began > _PROMPT_SECONDS:
+        if self.clock.monotonic() - began > PROMPT_SECONDS:  # a password manager has asked
             yield AfterPause("repeating the safety checks")
         with self.connection.console.open(access.cluster_id, access.host) as console:
             yield f"logging in as {login.user} on {console.host}"
