@@ -346,6 +346,7 @@ def run_with_progress(
         headings: Lines to show instead of the steps, by the number of the step that each precedes.
     """
     reporter = _ProgressReporter(session, headings)
+    session.out.has_begun_operation = True
     is_redundant = False
     try:
         for event in events:

@@ -87,6 +87,8 @@ class Output:
     """A sentence about a danger that the command leaves behind; its answer or error begins with it."""
     changed: bool | None = None
     """Whether the command has changed anything; None if it is no change."""
+    has_begun_operation: bool = False
+    """Whether an operation has begun, which must not stop halfway because nobody reads its progress."""
     _has_said_risk: bool = False
 
     def check(self, *, may_check: bool) -> None:
@@ -205,8 +207,13 @@ class Output:
     def say(self, line: str) -> None:
         """Write one line to standard error."""
         with LINE.hidden():
-            self.stderr.write(self._adapt_line(self.runnable(line), self.stderr) + "\n")
-            self.stderr.flush()
+            try:
+                self.stderr.write(self._adapt_line(self.runnable(line), self.stderr) + "\n")
+                self.stderr.flush()
+            except OSError:
+                if not self.has_begun_operation:
+                    raise
+                _discard_output(self.stderr)
 
     def prompt(self, question: str) -> None:
         """Write a question to standard error, without a line break."""
@@ -341,7 +348,7 @@ class Output:
         """Return the error for a failed write to standard output; the rest of the answer is dropped."""
         if isinstance(error, BrokenPipeError):
             return error
-        os.dup2(os.open(os.devnull, os.O_WRONLY), self.stdout.fileno())
+        _discard_output(self.stdout)
         return Unreachable("standard output", error.strerror or str(error))
 
     def _adapt_line(self, line: str, stream: TextIO) -> str:
@@ -445,3 +452,8 @@ def _is_ascii_only(stream: TextIO, environ: Mapping[str, str]) -> bool:
     locale = environ.get("LC_ALL") or environ.get("LC_CTYPE") or environ.get("LANG") or ""
     encoding = (stream.encoding or "ascii").lower().replace("-", "")
     return locale in ("C", "POSIX") or not encoding.startswith("utf")
+
+
+def _discard_output(stream: TextIO) -> None:
+    """Drop what is buffered for the stream and all that follows, so that no later flush fails."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
