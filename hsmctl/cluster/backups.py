@@ -34,6 +34,7 @@ from hsmctl.cluster.rules.backup import (
     with_parking,
 )
 from hsmctl.cluster.rules.past_drills import PastDrill, last_drill_if_failed, past_drills, without_failed_backups
+from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 
 _COPY_TIME_LIMIT = timedelta(hours=4)
@@ -118,7 +119,7 @@ class Backups(Service):
             if backup.state is BackupState.READY:
                 raise
             sharing_unknown = refusal.why
-        deletable = self._check_deletable(backup)
+        deletable = self._check_deletable(backup, self.sources())
         return BackupDetails(backup=backup, shared_with=accounts, sharing_unknown=sharing_unknown, deletable=deletable)
 
     def check(self, clusters: Sequence[Cluster], max_age: timedelta) -> tuple[BackupAge, ...]:
@@ -139,6 +140,10 @@ class Backups(Service):
     def usable_backups(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
         """Return the backups of a cluster or of the region, except those that failed a drill."""
         return without_failed_backups(self.plane.backups(cluster_id), self.drills())
+
+    def sources(self) -> SourceBackups:
+        """Read the region's clusters and backups as they are now."""
+        return SourceBackups(self.plane.clusters(), self.plane.backups())
 
     def failed_drill_warnings(self, *backups: Backup) -> tuple[str, ...]:
         """Return a warning for each of these backups that failed a drill."""
@@ -180,9 +185,13 @@ class Backups(Service):
         step = _step(
             BackupAction.DELETE_BACKUP, f"delete {backup.backup_id}", backup, "cloudhsm:DeleteBackup", Effect.DESTROY
         )
-        step = replace(step, preconditions=(self._check_deletable(backup),), undo_days=7)
+        sources = self.sources()
+        deletable = self._check_deletable(backup, sources)
+        step = replace(step, preconditions=(deletable,), undo_days=7)
         warning = "to cancel the deletion: " + Command("backup undelete", backup.backup_id, cluster=None)
         warnings = (*self._sharing_warnings(backup), warning)
+        if deletable.holds:
+            warnings = (*sources.warnings(backup), *warnings)
         if backup.never_expires:
             warnings = (f"{backup.backup_id} is marked to be kept forever", *warnings)
         return self._plan(f"delete {backup.backup_id}", backup, (step,), is_ready(backup), warnings=warnings)
@@ -223,6 +232,7 @@ class Backups(Service):
 
     def plan_retain(self, backup: Backup, *, for_ever: bool) -> Plan:
         """Exempt the backup from the retention policy, or apply the policy again."""
+        refusals: tuple[Precondition, ...] = ()
         if for_ever:
             verb = "retain"
             how_long = "forever"
@@ -230,12 +240,17 @@ class Backups(Service):
         else:
             verb = "release"
             how_long = "to its retention policy"
+            sources = self.sources()
+            now = self.clock.now()
+            refusals = tuple(sources.expiry_refusals(backup, now))
             warnings = tuple(self._sharing_warnings(backup))
+            if not refusals:
+                warnings += (*sources.expiry_warnings(backup, now), *sources.warnings(backup))
         says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         retention = _RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower())
         step = replace(step, inputs={**step.inputs, **retention.stored()})
-        plan = self._plan(f"{verb} {backup.backup_id}", backup, (step,), warnings=warnings)
+        plan = self._plan(f"{verb} {backup.backup_id}", backup, (step,), *refusals, warnings=warnings)
         return replace(plan, is_redundant=backup.never_expires == for_ever)
 
     def plan_share(self, backup: Backup, accounts: Sequence[str]) -> Plan:
@@ -309,7 +324,11 @@ class Backups(Service):
             ),
             # These steps set a value, so they can be repeated without checking whether they have happened.
             BackupAction.RETAIN_BACKUP: Runner(
-                self._retain, lambda *_: None, impact=_retention_impact, upgrade=self._with_cluster
+                self._retain,
+                lambda *_: None,
+                impact=_retention_impact,
+                checks=self._check_release_again,
+                upgrade=self._with_cluster,
             ),
             BackupAction.SHARE_BACKUP: Runner(
                 self._share,
@@ -426,6 +445,10 @@ class Backups(Service):
     def _check_still_pending(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
         return self.plan_restore(self._step_backup(steps[0])).checks
 
+    def _check_release_again(self, steps: Sequence[Step], _: Operation) -> tuple[Precondition, ...]:
+        for_ever = _RetentionInputs.of(steps[0].inputs).for_ever == "true"
+        return self.plan_retain(self._step_backup(steps[0]), for_ever=for_ever).checks
+
     def _with_cluster(self, step: Step, _: Plan) -> Step:
         """Add the backup's cluster, whose hold protects it, to a step of an earlier version."""
         if "cluster_id" in step.inputs:
@@ -433,22 +456,21 @@ class Backups(Service):
         return replace(step, inputs={**step.inputs, **_backup_inputs(self._step_backup(step))})
 
     def _recheck_deletable(self, precondition: Precondition, _: StepResults) -> Precondition:
-        return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup))
+        return self._check_deletable(self.show(BackupInputs.of(precondition.inputs).backup), self.sources())
 
-    def _check_deletable(self, backup: Backup) -> Precondition:
+    def _check_deletable(self, backup: Backup, sources: SourceBackups) -> Precondition:
         """Check whether the backup can be deleted now.
 
-        A copy from another region has no cluster id, or names a cluster that this region does not have. It may go if
-        the region keeps a READY backup of the same cluster that is no older. Any other backup may go if its cluster has
-        HSMs and a newer READY backup. In both cases, a backup that failed a drill is no substitute.
+        A copy from another region has no cluster id, or names a cluster that this region does not have.
         """
-        cluster = None
-        if backup.cluster_id:
-            cluster = next(iter(self.plane.clusters([backup.cluster_id])), None)
+        cluster = next((cluster for cluster in sources.clusters if cluster.cluster_id == backup.cluster_id), None)
         if not backup.cluster_id or (cluster is None and backup.source_region):
-            return copy_can_be_deleted(backup, self.plane.backups(), self.drills(), self.plane.region)
-        backups = self.plane.backups(backup.cluster_id)
-        return can_be_deleted(backup, backups, cluster, self.drills(), self.plane.region)
+            check = copy_can_be_deleted(backup, sources.backups, self.drills(), self.plane.region)
+        else:
+            check = can_be_deleted(backup, sources.backups, cluster, self.drills(), self.plane.region)
+        if refusal := next(sources.refusals(backup), None):
+            return replace(check, holds=False, why=refusal.why, fix=refusal.fix)
+        return check
 
     def _sharing_plan(
         self, title: str, backup: Backup, accounts: Sequence[str], warnings: tuple[str, ...], **request: tuple[str, ...]

@@ -15,7 +15,7 @@ from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, poll_until
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
@@ -140,9 +140,16 @@ class Clusters(Service):
         if backup is None:
             return plan
         password_warnings = self.use(ReplacedPasswords).describe_backup_passwords(backup)
-        return replace(
-            plan, warnings=(*self.use(Backups).failed_drill_warnings(backup), *plan.warnings, *password_warnings)
-        )
+        return replace(plan, warnings=(*self._backup_warnings(backup), *plan.warnings, *password_warnings))
+
+    def _backup_warnings(self, backup: Backup) -> Iterator[str]:
+        """Yield what speaks against restoring this backup: failed restore tests, its age and its expiry."""
+        backups = self.use(Backups)
+        yield from backups.failed_drill_warnings(backup)
+        taken = f" of {instant(backup.created)}" if backup.created else ""
+        yield f"keys and users created after the backup{taken} will be absent"
+        if not backup.never_expires:
+            yield from backups.sources().expiry_warnings(backup, self.clock.now())
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Plan to create a cluster without checking options, subnets and quota.
@@ -205,6 +212,7 @@ class Clusters(Service):
             raise UsageError(f"{days} days", "the backup retention must be 7 to 379 days", "--retention 90")
         effect = Effect.CHANGE
         undo_days = 0
+        refusals: list[Precondition] = []
         warnings: tuple[str, ...] = ()
         if cluster.backup_retention_days is not None and days < cluster.backup_retention_days:
             # Backups that the shorter retention deletes can be restored for 7 days only.
@@ -215,6 +223,13 @@ class Clusters(Service):
                 + Command("backup retain", Blank("BACKUP"), cluster=None)
                 + " first",
             )
+            sources = self.use(Backups).sources()
+            for backup in sources.backups:
+                if backup.cluster_id == cluster.cluster_id and not backup.never_expires:
+                    retain = Command("backup retain", backup.backup_id, cluster=None)
+                    failures = sources.expiry_refusals(backup, self.clock.now(), days)
+                    refusals += (replace(failure, fix=retain) for failure in failures)
+                    warnings += tuple(sources.warnings(backup))
         step = Step(
             action=ClusterAction.MODIFY_CLUSTER,
             says=f"set the backup retention to {days} days",
@@ -224,7 +239,7 @@ class Clusters(Service):
             permissions=("cloudhsm:ModifyCluster",),
         )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
-        plan = self.connection.plan("cluster", title, cluster, (step,), warnings=warnings)
+        plan = self.connection.plan("cluster", title, cluster, (step,), tuple(refusals), warnings=warnings)
         return replace(plan, is_redundant=days == cluster.backup_retention_days)
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:

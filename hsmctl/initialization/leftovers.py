@@ -25,6 +25,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.backup import aws_delete_command
 from hsmctl.cluster.rules.cluster_steps import DeletedCluster
+from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.initialization.rules.host_use import last_owners, other_clusters, other_use
@@ -88,6 +89,10 @@ class Leftovers(Service):
         backup_ids = [backup.backup_id for backup in backups if backup.state not in _GONE_BACKUPS]
         if backup_ids:
             description = f"{pluralize(len(backup_ids), 'backup')} with its keys ({list_names(backup_ids)})"
+            sources = SourceBackups(self.account.describe_clusters(), self.plane.backups())
+            for backup in backups:
+                for restored in sources.dependents(backup):
+                    description += f"; keep {backup.backup_id} for {restored.cluster_id}, which was restored from it"
             yield f"{description}; only to destroy the keys, for each: " + aws_delete_command("ID", cluster.region)
 
     def _find_passwords(self, cluster: Cluster) -> Iterator[str]:

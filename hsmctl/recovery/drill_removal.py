@@ -26,6 +26,7 @@ from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 from hsmctl.recovery.rules.drill import ready_backups
 from hsmctl.recovery.rules.drill_steps import DrillInputs
@@ -121,6 +122,8 @@ class DrillRemoval(Service):
             raise Conflict(f"{temporary_backups[0].backup_id} is not deleted", why, _KEEP_HINT)
         for backup in temporary_backups:
             if backup.state is BackupState.READY:
+                for refusal in SourceBackups(self.plane.clusters(), all_backups).refusals(backup):
+                    refusal.check()
                 self.use(AwsBackups).delete(backup.backup_id)
         return ", ".join(f"deleting {backup.backup_id}" for backup in temporary_backups)
 

@@ -1,0 +1,80 @@
+"""Decides which restored clusters still need the backup that they were created from, and when a backup expires."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.base.command import Command
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.rules.safety_checks import newest_ready
+
+_GONE = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+
+
+@dataclass(frozen=True, slots=True)
+class SourceBackups:
+    """All clusters and backups of a region."""
+
+    clusters: Sequence[Cluster]
+    backups: Sequence[Backup]
+
+    def dependents(self, backup: Backup) -> list[Cluster]:
+        """Return the clusters that were restored from the backup, and have no READY backup of their own."""
+        return [
+            cluster
+            for cluster in self.clusters
+            if (cluster.source_backup_id or "").rpartition("/")[2] == backup.backup_id
+            and cluster.state not in _GONE
+            and newest_ready(self.backups, cluster.cluster_id) is None
+        ]
+
+    def refusals(self, backup: Backup) -> Iterator[Precondition]:
+        """Yield a failed check for each cluster whose keys are only in the backup."""
+        for cluster in self.dependents(backup):
+            if not cluster.active_hsms:
+                yield Precondition(
+                    what=f"no restored cluster needs {backup.backup_id}",
+                    problem=f"{backup.backup_id} would be deleted",
+                    holds=False,
+                    why=f"{cluster.cluster_id} was restored from it, and has no ACTIVE HSM yet",
+                    fix=f"keep the backup until {cluster.cluster_id} has an ACTIVE HSM, or is deleted",
+                )
+
+    def warnings(self, backup: Backup) -> Iterator[str]:
+        """Name each cluster that would be left without a backup."""
+        for cluster in self.dependents(backup):
+            yield f"{cluster.cluster_id} was restored from {backup.backup_id}, and has no backup of its own yet"
+
+    def expiry(self, backup: Backup, days: int | None = None) -> datetime | None:
+        """Return when the retention policy deletes a backup that is not retained; None if it does not.
+
+        AWS keeps a cluster's last backup, and copies from other regions (user guide, manage-backup-retention).
+
+        Args:
+            days: A retention in place of the cluster's.
+        """
+        retentions = {cluster.cluster_id: cluster.backup_retention_days for cluster in self.clusters}
+        days = days or retentions.get(backup.cluster_id)
+        newest = newest_ready(self.backups, backup.cluster_id)
+        if backup.state is not BackupState.READY or backup == newest or not (days and backup.created):
+            return None
+        return backup.created + timedelta(days=days)
+
+    def expiry_refusals(self, backup: Backup, now: datetime, days: int | None = None) -> Iterator[Precondition]:
+        """Yield the `refusals` of a backup that the retention policy would delete at once."""
+        expiry = self.expiry(backup, days)
+        if expiry and expiry <= now:
+            yield from self.refusals(backup)
+
+    def expiry_warnings(self, backup: Backup, now: datetime) -> Iterator[str]:
+        """Warn if the retention policy deletes the backup within a week."""
+        expiry = self.expiry(backup)
+        if expiry is None or expiry - now > timedelta(days=7):
+            return
+        says = f"{backup.backup_id} expires on {expiry:%Y-%m-%d}"
+        if expiry <= now:
+            says = f"the retention of {backup.backup_id} expired on {expiry:%Y-%m-%d}, so AWS will delete it"
+        yield f"{says}; to keep it: " + Command("backup retain", backup.backup_id, cluster=None)
