@@ -86,15 +86,12 @@ class IntegrationChecks(Service):
         try:
             replicas = find_replicas(self.connection, integration.cluster_id, integration.token)
             context_user = self.connection.logins.find(replicas[0]).user
-            uses_host_pin = (
-                context_user and context_user != integration.crypto_user and integration.product is not Product.ORACLE
-            )
-            return ServiceLogin(
-                replicas,
-                None
-                if uses_host_pin
-                else login_of(self.connection, replicas[0], integration.crypto_user, password_file),
-            )
+            if context_user == integration.crypto_user:
+                return ServiceLogin(replicas, self.connection.logins.get(replicas[0]))
+            if context_user and integration.product is not Product.ORACLE:
+                return ServiceLogin(replicas, None)
+            login = login_of(self.connection, replicas[0], integration.crypto_user, password_file)
+            return ServiceLogin(replicas, login)
         except Interrupted:
             raise
         except HsmctlError as error:

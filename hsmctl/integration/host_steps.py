@@ -41,7 +41,6 @@ from hsmctl.integration.rules.integration import (
     BY_REFERENCE,
     CERTIFIED,
     RECORD,
-    SERVERS,
     HsmLibrary,
     Integration,
     Product,
@@ -49,6 +48,7 @@ from hsmctl.integration.rules.integration import (
     parse_record,
 )
 from hsmctl.integration.rules.key_checks import certificate_finding, handshake_finding
+from hsmctl.integration.rules.local_edits import NO_EDIT_LOST, LocalEdits
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import STARTED_MEANWHILE, IntegrationAction, IntegrationChange, RestartInputs
@@ -139,16 +139,7 @@ class ServiceHostStep:
     def write(self) -> None:
         """Write or delete the integration's files.
 
-        `parts_of` derives the parts from the settings: whole files that hsmctl owns, and marked blocks of lines in
-        other files. A removal has no new parts, so all old ones are deleted. The parts also need the PIN and the values
-        of the token's environment variables (`token_values`); `check_text` refuses values that the files cannot hold.
-        AWS's OpenSSL libraries (`BY_REFERENCE`) also need a PEM file that points to each key.
-
-        The plan's checks of the host and the client are repeated first.
-
-        `file_changes` then turns the old parts into the new ones. `own_parts` are the old ones without the files that
-        somebody has replaced with their own. Files that hsmctl only edits are read again, so that changes made since
-        the plan are kept.
+        The plan's checks are repeated and the files read again, so that edits made since the plan are kept.
         """
         change = self.change
         after = self.change.after
@@ -172,7 +163,10 @@ class ServiceHostStep:
             *NO_FILE_REPLACED, [foreign_finding(integration, foreign_files(integration, parts, installed, host_files))]
         ).check()
         self._check_sites(installed)
-        files.write(file_changes(integration.name, own_parts(change.before, host_files), parts, host_files))
+        edits = LocalEdits(integration, change.before, after, host_files)
+        required(*NO_EDIT_LOST, [edits.finding()]).check()
+        old_parts = own_parts(change.before, host_files)
+        files.write(file_changes(integration.name, old_parts, edits.merge_into(parts), host_files))
         self._run_commands(key_store_commands(after) if after else ())
 
     def test(self) -> None:
@@ -316,9 +310,11 @@ class ServiceHostStep:
         return not failed_early or self._read_installed_record() != change.before or self._is_repair
 
     def _check_sites(self, installed: Integration | None) -> None:
-        """Raise an error if the integration's site would take requests from another site of the same server."""
-        if (after := self.change.after) and after.product in SERVERS:
-            required(*NO_SITE_HIDDEN, [other_sites(self.host, after, installed).finding()]).check()
+        """Raise an error if the change would take requests from another site of the same server."""
+        change = self.change
+        if change.extends_site:
+            sites = other_sites(self.host, change.integration, installed, change.served_names)
+            required(*NO_SITE_HIDDEN, [sites.new_conflict()]).check()
 
     def _roll_back(self, *, touched_service: bool, was_running: bool) -> str:
         """Restore the files, the token's certificates and the service; return a hint for the operator."""
@@ -343,8 +339,7 @@ class ServiceHostStep:
     def _restore_files(self, *, touched_service: bool) -> None:
         """Restore the files from the backup, but keep what others have changed in the meantime.
 
-        A file that somebody has replaced with their own is not restored. In a file that only has a block of hsmctl's,
-        edits outside the block are written back after the restore.
+        A file that somebody has replaced with their own is not restored. Other edits are written back afterwards.
 
         If the cluster or token and the crypto user are the same before and after the change, the new PIN is written
         into the restored files. The password may have changed, and the service would lock that user by trying the old
@@ -364,10 +359,13 @@ class ServiceHostStep:
         foreign_paths = foreign_files(integration, parts_of(integration), integration, host_files)
         # The paths must keep the positions that they had in `save`; an empty one is skipped.
         files.restore(["" if path in foreign_paths else path for path in self.change.paths], self.change.saved)
-        if edits := edits_to_preserve(
-            integration.name, parts_of(integration), parts_of(before), host_files, files.read(self.change.paths)
-        ):
+        restored = files.read(self.change.paths)
+        if edits := edits_to_preserve(integration.name, parts_of(integration), parts_of(before), host_files, restored):
             files.write(edits)
+        with suppress(Conflict):  # neither damaged markers nor a full disk may prevent the rollback
+            changed = {path: file for path, file in host_files.items() if file != restored.get(path)}
+            if edited_parts := LocalEdits(integration, integration, before, changed).parts_to_save():
+                files.write(file_changes(integration.name, (), edited_parts, files.read(self.change.paths)))
         if (
             pin
             and before

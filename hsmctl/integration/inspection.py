@@ -27,6 +27,7 @@ from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn, wor
 from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
 from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
+from hsmctl.integration.rules.local_edits import LocalEdits
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, name_of
 from hsmctl.integration.surroundings import EnvironmentChecks
@@ -66,6 +67,7 @@ class IntegrationInspection:
         # A foreign file is at one of the integration's paths, but hsmctl did not write it.
         foreign_paths = foreign_files(integration, self._expected_parts, integration, self._files_and_broken_links)
         file_findings = [*self._check_pin(), *([foreign_finding(integration, foreign_paths)] if foreign_paths else [])]
+        file_findings += _run_check("configuration", self._check_edits)
         file_findings += host_checks.file_findings(integration, self._expected_parts, self._files)
         file_findings += host_checks.rights_findings(integration, self._expected_parts, self._files)
         yield from file_findings
@@ -92,7 +94,10 @@ class IntegrationInspection:
         if integration.unit:
             yield host_checks.service_finding(integration, self.service)
         if integration.product in SERVERS:
-            yield from _run_check("other sites", lambda: other_sites(self.host, integration, integration).findings())
+            yield from _run_check(
+                "other sites",
+                lambda: other_sites(self.host, integration, integration, integration.server_names).findings(),
+            )
             yield from handshake_findings(self.host, integration)
 
     @cached_property
@@ -174,6 +179,12 @@ class IntegrationInspection:
             yield bad(
                 "PIN", f"the HSM does not accept the PIN in {integration.path('pin')}; a restart can lock the user", fix
             )
+
+    def _check_edits(self) -> Iterator[Finding]:
+        """Report an edit for which the next renewal would be refused."""
+        finding = LocalEdits(self.one, self.one, self.one, self._files).finding()
+        if finding.level is not FindingLevel.OK:
+            yield finding
 
     def _check_file_access(self, library_files: Sequence[str]) -> Iterator[Finding]:
         """Check that the service's user can read the library's files and the integration's files meant for it.

@@ -5,10 +5,13 @@ In a plan, an empty `ServiceKey.certificate` means that a step will issue or req
 
 from __future__ import annotations
 
+import re
 import secrets
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from pathlib import Path
 
 from hsmctl.base.errors import AlreadyExists, Conflict, UsageError
@@ -23,11 +26,11 @@ from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import attach_chain, chain_finding, read_certificates, root_of
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
-from hsmctl.integration.rules.key_checks import certificate_finding, signing_finding
+from hsmctl.integration.rules.key_checks import ServiceCertificate, certificate_finding, signing_finding
 from hsmctl.integration.rules.libraries import check_algorithm
-from hsmctl.integration.rules.options import KEY_TYPES, CertificateSource, IntegrationOptions, check_form
+from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
-from hsmctl.integration.service_keys import ServiceKeys, find_replicas, name_of
+from hsmctl.integration.service_keys import ServiceKeys, name_of
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject
@@ -39,6 +42,7 @@ from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import CertificateSubject
 from hsmctl.token.rules.key_name import KeyName, choose
 
+_DEFAULT_DAYS = 90
 _REQUEST_FILE = replace(CSR_FILE, mode=0o644, makes_folder=True, failure=Conflict)
 
 
@@ -75,6 +79,8 @@ class KeyPlanner:
     each key that was found to that key. A key of the integration that is not in `listed` has yet to be created. Its
     `replicas` are the token, or each HSM of an emulated cluster."""
     options: IntegrationOptions
+    before: Integration | None
+    """The installed integration, whose certificates supply the options that are left out."""
 
     def choose_keys(self, integration: Integration) -> Integration:
         """Return the integration with the keys of `--key` and `--generate`, or else with the keys that it has.
@@ -118,7 +124,7 @@ class KeyPlanner:
     def warnings(self, integration: Integration) -> Iterator[str]:
         """Yield a warning for each certificate chain that lacks an issuer, and for options without effect."""
         source = self.options.certificates
-        has_options = source.subject or source.days != CertificateSource().days
+        has_options = source.subject or source.days
         if has_options and not (source.ca_key or source.self_signed):
             yield "--days and --subject have no effect, because no certificate is issued"
         for key in (candidate for candidate in integration.keys if candidate.certificate):
@@ -225,12 +231,15 @@ class KeyPlanner:
     def _certificate_step(self, integration: Integration, key: ServiceKey) -> Step:
         """Return the step that writes a certificate signing request (`--csr-out`) or issues the certificate."""
         source = self.options.certificates
-        subject = source.subject or f"CN={next(iter(integration.server_names), integration.name)}"
+        installed = self._installed_certificate(key)
+        subject = source.subject or self._kept_subject(integration, installed)
+        ca_pem = self._ca_certificate(integration) if source.ca_key else ""
+        days = source.days or self._kept_days(installed, ca_pem)
         # Parsed only to refuse an invalid subject or server name now, before any step runs.
         parse_subject(subject)
         if integration.server_names:
             alternative_names(integration.server_names)
-        inputs = ServiceCertificateInputs(key=key.label, subject=subject, days=source.days)
+        inputs = ServiceCertificateInputs(key=key.label, subject=subject, days=days)
         if source.csr_folder:
             path = f"{source.csr_folder}/{integration.name}-{key.kind}.csr"
             check_outputs((Path(path), _REQUEST_FILE))
@@ -238,34 +247,71 @@ class KeyPlanner:
             inputs = replace(inputs, path=path)
             return Step(action=IntegrationAction.REQUEST_CERTIFICATE, says=says, inputs=inputs.stored())
         signer = f"signed by {source.ca_key}" if source.ca_key else "self-signed"
-        says = f"issue a certificate for {subject} and {key.label}, for {source.days} days, {signer}"
+        says = f"issue a certificate for {subject} and {key.label}, for {days} days, {signer}"
         if source.ca_key:
-            pem = self._ca_certificate(integration)
-            inputs = replace(inputs, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=pem)
+            inputs = replace(inputs, ca_key=source.ca_key, ca_token=source.ca_token, ca_certificate=ca_pem)
         return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
+
+    def _installed_certificate(self, key: ServiceKey) -> ServiceCertificate | None:
+        """Return the certificate that a new one succeeds: that of the same type of key, or else any."""
+        if self.before is None:
+            return None
+        predecessor = min(self.before.keys, key=lambda installed: installed.kind != key.kind)
+        return read_certificates(predecessor.certificate, f"the record of {self.before}")[0]
+
+    def _kept_days(self, installed: ServiceCertificate | None, ca_pem: str) -> int:
+        """Return the installed lifetime. One above the default is cut to what the CA has left."""
+        if installed is None:
+            return _DEFAULT_DAYS
+        days = max(1, round((installed.not_after - installed.not_before) / timedelta(days=1)))
+        if not ca_pem:
+            return days
+        time_left = read_certificates(ca_pem, "the CA")[0].not_after - self.connection.clock.now()
+        return min(days, max(time_left.days, _DEFAULT_DAYS))
+
+    def _kept_subject(self, integration: Integration, installed: ServiceCertificate | None) -> str:
+        """Return the installed subject, with the first server name in place of one that is dropped."""
+        default = _default_subject(integration)
+        if not (self.before and installed) or installed.subject in ("", _default_subject(self.before)):
+            return default
+        dropped = {f"cn={name}" for name in self.before.server_names if name not in integration.server_names}
+        attributes = re.split(r"(?<!\\),", installed.subject)
+        return ",".join(default if attribute.lower() in dropped else attribute for attribute in attributes)
 
     def _ca_certificate(self, integration: Integration) -> str:
         """Return the CA's certificate, followed by any others, as PEM.
 
-        It is looked up during planning, so that a missing certificate is noticed before any key is created.
+        It is looked up during planning, so that a missing certificate is noticed before any key is created. Without
+        --ca-cert it is the one in the installed chain, unless the token has one that expires later.
         """
         source = self.options.certificates
-        connection = self.connection
         if not integration.server_names:
             raise UsageError(
                 "--ca-key", "it issues only server certificates", "--server-name NAME, or --csr-out FOLDER"
             )
-        replicas = find_replicas(connection, "", source.ca_token) if source.ca_token else self.hsm.replicas
+        connection, replicas = self.hsm.ca_access(source.ca_token)
         certificates = connection.use(KeyCertificates)
         name = KeyName.parse(source.ca_key)
-        if source.ca_certificate:
-            pem = self._extract_certificates("--ca-cert", source.ca_certificate)
+
+        def with_own_first(pem: str) -> str:
             _, matching = certificates.match_certificate_to_key(
                 replicas, name, KeyFormats().certificates(pem.encode()), seconds=seconds_left()
             )
             matching_pem = ssl.DER_cert_to_PEM_cert(bytes(matching.template["value"]))
             return matching_pem + pem.replace(matching_pem, "")
-        return certificates.certificate_of_key(replicas, name, seconds=seconds_left())
+
+        if source.ca_certificate:
+            return with_own_first(self._extract_certificates("--ca-cert", source.ca_certificate))
+        candidates = []
+        if issuers := _issuers(self.before):
+            with suppress(Conflict):  # another CA has issued them
+                candidates.append(with_own_first(issuers))
+        try:
+            candidates.append(certificates.certificate_of_key(replicas, name, seconds=seconds_left()))
+        except Conflict:
+            if not candidates:
+                raise
+        return max(candidates, key=lambda pem: read_certificates(pem, source.ca_key)[0].not_after)
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,8 +358,8 @@ class ServiceKeyStep:
     def _issue_with_ca(self, ca_key: str) -> bytes:
         """Sign the certificate with the CA's key, as the crypto user of the context."""
         inputs = self._inputs
-        issuer = self.connection.use(CertificateIssuer)
-        replicas = find_replicas(self.connection, "", inputs.ca_token) if inputs.ca_token else self.hsm.replicas
+        connection, replicas = self.hsm.ca_access(inputs.ca_token or "")
+        issuer = connection.use(CertificateIssuer)
         name = KeyName.parse(ca_key)
         order = CertificateOrder(days=inputs.days)
         ca_file = (inputs.ca_certificate or "").encode()
@@ -365,6 +411,18 @@ KEY_STEPS: Mapping[str, Callable[[ServiceKeyStep], StepResults]] = {
 def generated_label(integration: Integration, kind: str) -> str:
     """Return the label of the key that `--generate` creates."""
     return f"{integration.name}-{kind}"
+
+
+def _default_subject(integration: Integration) -> str:
+    return f"CN={next(iter(integration.server_names), integration.name)}"
+
+
+def _issuers(integration: Integration | None) -> str:
+    """Return the CA certificates in the integration's chains, each once, as PEM."""
+    if integration is None:
+        return ""
+    chains = (read_certificates(key.certificate + key.root, f"the record of {integration}") for key in integration.keys)
+    return "".join(dict.fromkeys(issuer.pem for chain in chains for issuer in chain[1:]))
 
 
 def _to_service_key(key: Key) -> ServiceKey:

@@ -38,13 +38,15 @@ from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, fore
 from hsmctl.integration.rules.finding import required, unread
 from hsmctl.integration.rules.host import HostFile, ServiceState, main_file
 from hsmctl.integration.rules.host_checks import limit_findings
-from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, Product
+from hsmctl.integration.rules.integration import LOCAL_FILES, SERVERS, HsmLibrary, Integration, Product
 from hsmctl.integration.rules.libraries import choose_library
+from hsmctl.integration.rules.listeners import ANY, normalize_address
+from hsmctl.integration.rules.local_edits import NO_EDIT_LOST, LocalEdits
 from hsmctl.integration.rules.options import IntegrationOptions, check_options, check_options_fit
 from hsmctl.integration.rules.other_sites import NO_SITE_HIDDEN
 from hsmctl.integration.rules.plain_text import check_text
 from hsmctl.integration.rules.steps import IntegrationAction, IntegrationChange, host_steps
-from hsmctl.integration.rules.web_servers import CHROOT
+from hsmctl.integration.rules.web_servers import CHROOT, has_site
 from hsmctl.integration.server_configuration import other_sites, serves_other_sites
 from hsmctl.integration.service_keys import ServiceKeys, find_replicas, open_keys, open_planned_keys
 from hsmctl.integration.surroundings import EnvironmentChecks, preconditions_of
@@ -70,9 +72,6 @@ class IntegrationPlans(Service):
     def apply(self, options: IntegrationOptions) -> PlannedIntegration:
         """Plan to create an integration, or to update or repair one from its record and these options.
 
-        The options are merged into the host's record of that name (`before`; None for a new integration), and the
-        missing settings are filled in. The result must not clash with the host's other integrations. hsmctl then logs
-        in to the HSM to verify the PIN, and `KeyPlanner` chooses the existing keys to use and the new ones to generate.
         With --csr-out the plan only creates keys and signing requests; otherwise it also sets up the host.
 
         Raises UsageError if an option is missing or invalid, Conflict if the host or a key does not allow the change,
@@ -90,7 +89,9 @@ class IntegrationPlans(Service):
             check_no_clash(integration, host_records)
             service_keys = open_keys(self.connection, integration, options.password_file)
             new_labels = (generated_label(integration, kind) for kind in options.generate)
-            key_planner = KeyPlanner(self.connection, service_keys.with_names((*options.keys, *new_labels)), options)
+            key_planner = KeyPlanner(
+                self.connection, service_keys.with_names((*options.keys, *new_labels)), options, before
+            )
             integration = key_planner.choose_keys(_verify_login(integration, key_planner.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)
             if options.certificates.csr_folder:
@@ -99,10 +100,6 @@ class IntegrationPlans(Service):
 
     def remove(self, name: str, host_name: str) -> Plan:
         """Plan to remove everything that hsmctl wrote on the host for this integration. The HSM is not contacted.
-
-        `file_changes` leads from the files and marked blocks that hsmctl still owns (`own_parts`) to none. A file that
-        somebody has replaced with their own is kept, with a warning. Broken symbolic links are read too (`dangling`),
-        because hsmctl must not delete or replace them either.
 
         A service that hsmctl started is stopped again, unless it is enabled at boot or serves other sites.
         """
@@ -114,13 +111,15 @@ class IntegrationPlans(Service):
                 integration=integration, before=integration, removes=True, running=bool(service.processes)
             )
             host_files = host.files.read(change.paths, dangling=True)
+            local_files = host.files.find(integration.path(), LOCAL_FILES)
             is_needed = service.enabled or not integration.started or serves_other_sites(host, integration)
         files = file_changes(name, own_parts(integration, host_files), (), host_files)
         kept_file_warnings = (
             f"{path} is kept, because hsmctl did not write it"
-            for path in foreign_files(integration, parts_of(integration), integration, host_files)
+            for path in (*foreign_files(integration, parts_of(integration), integration, host_files), *local_files)
         )
-        warnings = (*_removal_warnings(integration), *kept_file_warnings)
+        edits = LocalEdits(integration, integration, None, host_files)
+        warnings = (*_removal_warnings(integration), *edits.warnings(), *kept_file_warnings)
         steps = host_steps(change, files, service, stops=not (change.running and is_needed))
         return self._build_plan(f"remove {integration}", change, steps, (), warnings)
 
@@ -199,16 +198,7 @@ class IntegrationPlans(Service):
         )
 
     def _plan_setup(self, change: IntegrationChange, key_planner: KeyPlanner, host: ServiceHost) -> PlannedIntegration:
-        """Plan the full set-up or update: the keys, the files on the host, and the restart of the service.
-
-        `parts_of` gives the files and marked blocks that the settings call for; without a PIN it gives them with the
-        secrets masked, for display. A foreign file is one at such a path that hsmctl did not write. It fails a
-        precondition, and is left out of the diffs.
-
-        The surroundings (cluster, CloudHSM client, Oracle) and the access to the library are checked too. A finding of
-        the level WARN becomes a warning, and any other a precondition. The limits on connections and sessions count
-        only for a cluster, and only if they are a problem.
-        """
+        """Plan the full set-up or update: the keys, the files on the host, and the restart of the service."""
         service = host.service(change.integration)
         integration = change.integration
         _check_service_exists(integration, service)
@@ -216,13 +206,23 @@ class IntegrationPlans(Service):
         integration = integration if change.before else replace(integration, started=not service.processes)
         values = token_values(self.connection, host, integration)
         check_text(integration, values)
-        integration, site_preconditions, site_warnings = _check_other_sites(integration, change.before, host)
-        change = replace(change, integration=integration, running=bool(service.processes))
+        before = change.before
         host_files = host.files.read(change.paths, dangling=True)
+        change = replace(
+            change,
+            integration=replace(integration, includes_local=True),
+            running=bool(service.processes),
+            has_site=before is not None and has_site(before, parts_of(before), host_files),
+        )
+        integration, site_preconditions, site_warnings = _check_other_sites(change, host)
+        change = replace(change, integration=integration)
+        edits = LocalEdits(integration, before, integration, host_files)
+        if integration.product in SERVERS:
+            site_preconditions.append(required(*NO_EDIT_LOST, [edits.finding()]))
         files = file_changes(
             integration.name,
             own_parts(change.before, host_files),
-            parts_of(integration, key_planner.hsm.pin, values),
+            edits.merge_into(parts_of(integration, key_planner.hsm.pin, values)),
             host_files,
         )
         foreign_paths = foreign_files(integration, parts_of(integration), change.before, host_files)
@@ -242,10 +242,17 @@ class IntegrationPlans(Service):
                 *preconditions_of(findings),
                 *key_planner.preconditions(integration),
             ),
-            (*site_warnings, *warnings, *key_planner.warnings(integration), *_setup_warnings(change, host_files)),
+            (
+                *_loss_warnings(before, integration),
+                *edits.warnings(),
+                *site_warnings,
+                *warnings,
+                *key_planner.warnings(integration),
+                *_setup_warnings(change, host_files),
+            ),
         )
         own_changes = {path: file_change for path, file_change in files.items() if path not in foreign_paths}
-        return PlannedIntegration(plan, differences(own_changes, parts_of(integration), host_files))
+        return PlannedIntegration(plan, differences(own_changes, edits.merge_into(parts_of(integration)), host_files))
 
     def _build_plan(
         self,
@@ -387,23 +394,23 @@ def _verify_login(integration: Integration, service_keys: ServiceKeys) -> Integr
 
 
 def _check_other_sites(
-    integration: Integration, before: Integration | None, host: ServiceHost
+    change: IntegrationChange, host: ServiceHost
 ) -> tuple[Integration, list[Precondition], list[str]]:
-    """Check that a web server's new site can coexist with the sites that it already serves.
+    """Check that the change creates no conflict with a web server's other sites.
 
-    Returns the integration, the preconditions, and the warnings, which are left out if a precondition fails. Two flags
-    for Apache are set in the integration: `shares_port` if an existing `Listen` directive covers the site, so that
-    hsmctl writes none, and `opens_port` if none would take effect, so that hsmctl writes an unconditional one.
+    Returns the integration with `shares_port` and `opens_port` set, the preconditions, and the warnings.
     """
+    integration = change.integration
     if integration.product not in SERVERS:
         return integration, [], []
     try:
-        sites = other_sites(host, replace(integration, shares_port=False, opens_port=False), before)
+        with_own_listen = replace(integration, shares_port=False, opens_port=False)
+        sites = other_sites(host, with_own_listen, change.before, change.served_names)
     except Conflict as error:
-        # The sites could not be read: `unread` makes an unknown finding, and `required` a precondition that fails on
-        # it.
-        return integration, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
-    preconditions = [required(*NO_SITE_HIDDEN, [sites.finding()])]
+        if change.extends_site:
+            return integration, [required(*NO_SITE_HIDDEN, [unread("other sites", error)])], []
+        return integration, [], [f"the other sites were not checked: {error}"]
+    preconditions = [required(*NO_SITE_HIDDEN, [sites.new_conflict()])]
     preconditions += [
         required(
             f"clients can reach the site on port {integration.port}",
@@ -429,6 +436,28 @@ def _check_service_exists(integration: Integration, service: ServiceState) -> No
         )
         hint = "name its unit with --unit" if integration.systemd else "--product java or pkcs11 needs no service"
         raise Conflict(f"no service {integration.unit} on {integration.host}", why, hint)
+
+
+def _loss_warnings(before: Integration | None, after: Integration) -> Iterator[str]:
+    """Name each server name, port and key that an update drops."""
+    if before is None:
+        return
+    if names := [name for name in before.server_names if name not in after.server_names]:
+        yield f"{after.name} will no longer serve {', '.join(names)}; give --server-name for each name to keep"
+    keeps_address = normalize_address(after.address) in (ANY, normalize_address(before.address))
+    if before.port != after.port or not keeps_address:
+        yield (
+            f"{after.name} will no longer serve {', '.join(before.server_names)} on {_endpoint(before)}, "
+            f"but only on {_endpoint(after)}"
+        )
+    kept_keys = {key.identity for key in after.keys}
+    for key in before.keys:
+        if key.identity not in kept_keys:
+            yield f"{after.name} will no longer use the {key.algorithm} key {key.label}, which stays on the HSM"
+
+
+def _endpoint(integration: Integration) -> str:
+    return integration.listen if integration.address else f"port {integration.port}"
 
 
 def _setup_warnings(change: IntegrationChange, host_files: Mapping[str, HostFile]) -> Iterator[str]:

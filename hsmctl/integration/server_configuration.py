@@ -34,7 +34,9 @@ from hsmctl.integration.rules.web_servers import site_path
 _ASSIGNMENT = re.compile(r"""^[ \t]*(?:export[ \t]+)?(\w+)=["']?([^"'$`\n]*)["']?[ \t]*$""", re.MULTILINE)
 
 
-def other_sites(host: ServiceHost, integration: Integration, installed: Integration | None) -> OtherSites:
+def other_sites(
+    host: ServiceHost, integration: Integration, installed: Integration | None, served_names: tuple[str, ...] = ()
+) -> OtherSites:
     """Collect the server's listeners and the host's open ports.
 
     Apache alone opens ports apart from its sites, so its parser also returns the `Listen` directives. The one in
@@ -49,6 +51,7 @@ def other_sites(host: ServiceHost, integration: Integration, installed: Integrat
     Args:
         integration: The integration whose site is checked; it need not be on the host yet.
         installed: The record of it that the host has now; None if there is none.
+        served_names: The names that the site already has on this address and port.
     """
     files = _ConfigurationFiles(host, integration)
     main_path = main_file(integration)
@@ -75,6 +78,7 @@ def other_sites(host: ServiceHost, integration: Integration, installed: Integrat
         own_listen=has_own_listen,
         sockets=host.sockets(),
         installed=installed,
+        served_names=served_names,
         wrote=has_files_without_record,
     )
 

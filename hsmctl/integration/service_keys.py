@@ -101,11 +101,7 @@ def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Rep
 
 
 def open_keys(connection: Connection, integration: Integration, password_file: str) -> ServiceKeys:
-    """Return access to the integration's keys as its crypto user.
-
-    Args:
-        password_file: The file with the password of a crypto user other than the context's; empty to prompt for it.
-    """
+    """Return access to the integration's keys as its crypto user."""
     replicas = find_replicas(connection, integration.cluster_id, integration.token)
     login = login_of(connection, replicas[0], integration.crypto_user, password_file)
     return ServiceKeys(connection, replicas, login, tuple(map(name_of, integration.keys)))
@@ -132,21 +128,20 @@ def open_planned_keys(connection: Connection, change: IntegrationChange) -> Serv
 def login_of(connection: Connection, replica: Replica, user: str, password_file: str) -> Login:
     """Return the login of a crypto user; raise UsageError if it would certainly be refused.
 
-    The context's own user gets its configured password. That of any other user comes from `password_file`, or from a
-    prompt if no file is named.
+    The password comes from `password_file`, or else from the context or a prompt.
     """
     context_user = connection.logins.find(replica).user
     prompt = Prompt(PromptKind.PASSWORD, user)
-    if user == context_user:
+    if user == context_user and not password_file:
         return connection.logins.get(replica)
-    if not context_user:
+    if user and not context_user:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
     source = Source(SourceKind.FILE, (password_file,))
     if password_file:
         password = connection.logins.secret(source, prompt, replica.cluster_id)
     else:
         password = connection.logins.secret_for_change(prompt, replica.cluster_id)
-    if password.reveal().startswith(f"{user}:"):
+    if user and password.reveal().startswith(f"{user}:"):
         raise UsageError(prompt, f"it begins with {user}:, which hsmctl adds automatically", "write only the password")
     return Login(user, password)
 
@@ -196,6 +191,17 @@ class ServiceKeys:
         else:
             search.find_related(search.find_named(self.names))
         return search.keys
+
+    def ca_access(self, ca_token: str) -> tuple[Connection, tuple[Replica, ...]]:
+        """Return the connection and replicas on which the context's crypto user finds a CA's key.
+
+        If that is the service's user too, the password that has just been accepted is used.
+        """
+        if ca_token:
+            return self.connection, find_replicas(self.connection, "", ca_token)
+        if self.connection.logins.find(self.replicas[0]).user == self.login.user:
+            return self._user_connection, self.replicas
+        return self.connection, self.replicas
 
     def with_names(self, names: Iterable[str]) -> ServiceKeys:
         """Return a copy that also searches for these keys, which are named as on the command line."""

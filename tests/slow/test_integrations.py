@@ -63,6 +63,21 @@ PACKAGES = {
     "tomcat": ("/usr/share/tomcat10/bin/catalina.sh", "tomcat10"),
 }
 """A program of each product, and Debian's packages for it."""
+LATER_LINES = {
+    "nginx": {
+        "/etc/nginx/sites-enabled/blog": "server { listen 443 ssl; server_name blog.test; return 204;\n"
+        "ssl_certificate /run/own.crt; ssl_certificate_key /run/own.key; }",
+        f"{WEB}/tls.conf": "ssl_client_certificate /run/own.crt;\nssl_verify_client on;",
+        f"{WEB}/local.conf": "location /old { return 301 /; }",
+    },
+    "apache": {
+        "/etc/apache2/sites-enabled/zzz-blog.conf": "<VirtualHost *:443>\nServerName blog.test\nRedirect 204 /\n"
+        "SSLEngine on\nSSLCertificateFile /run/own.crt\nSSLCertificateKeyFile /run/own.key\n</VirtualHost>",
+        f"{WEB}/tls.conf": "SSLCACertificateFile /run/own.crt\nSSLVerifyClient require",
+        f"{WEB}/local.conf": "ProxyPass /old !\nRedirect 301 /old /",
+    },
+}
+"""What a team adds: a site that is read after hsmctl's, client certificates, and a redirect."""
 INITS = ("sysv", "systemd")
 either_init = pytest.mark.parametrize("init", INITS)
 needs_provider = pytest.mark.skipif(
@@ -106,6 +121,40 @@ def test_a_server_is_set_up_renewed_and_removed(product: str, library: str, init
     remove("web")
     assert files() == bare
     assert not succeeds(CURL)
+
+
+@pytest.mark.parametrize("product", ["nginx", "apache"])
+@on_scratch_host
+def test_later_sites_and_lines_outlast_renewals_and_a_new_password(product: str) -> None:
+    require(*PACKAGES[product])
+    unit = PACKAGES[product][0]
+    site = f"--product {product} --server-name www.test --upstream 127.0.0.1:8000 --generate rsa --generate ec"
+    hsmctl(f"integration apply web {site} {CA} --days 200 --subject CN=www.test,O=Example")
+    shell("openssl req -x509 -newkey rsa -nodes -keyout /run/own.key -out /run/own.crt -subj /CN=blog.test")
+    for path, text in LATER_LINES[product].items():
+        shell(f"echo {shlex.quote(text)} >> {path}")
+    shell(f"service {unit} restart")
+
+    def check_sites(when: str) -> None:
+        curl = "curl -sSf -m 20 --noproxy '*' --connect-to ::127.0.0.1: -o /dev/null -w '%{http_code}'"
+        www = f"{curl} --cacert root.pem https://www.test/"
+        client = "--cert /run/own.crt --key /run/own.key"
+        assert shell(f"{www} {client}").stdout == "200", when
+        assert shell(f"{www}old {client}").stdout == "301", when
+        assert not succeeds(www), when
+        assert shell(f"{curl} --cacert /run/own.crt https://blog.test/").stdout == "204", when
+        assert problems() == [], when
+
+    check_sites("with the second site")
+    hsmctl("integration apply web --ca-key ca")
+    check_sites("after the renewal")
+    old_pin = Path(f"{WEB}/pin").read_text()
+    hsmctl("user password ops_cu --rotate", says="integration web on app1")
+    hsmctl("integration apply web")
+    assert Path(f"{WEB}/pin").read_text() != old_pin
+    check_sites("with the new password")
+    hsmctl("integration apply web --ca-key ca", says="CN=www.test,O=Example and web-ec, for 200 days")
+    check_sites("after the second renewal")
 
 
 @either_init

@@ -46,7 +46,7 @@ crypto_user_option = _string_option(
     "--crypto-user", metavar="NAME", says="Crypto user of the service. Default: the context's."
 )
 password_option = _string_option(
-    "--password-file", metavar="FILE", says="File with that user's password. Default: a prompt."
+    "--password-file", metavar="FILE", says="File with that user's password. Default: from the context, or a prompt."
 )
 _OPTIONS = (
     click.argument("name"),
@@ -85,7 +85,7 @@ _OPTIONS = (
         "--ca-cert",
         "ca_certificate",
         metavar="FILE",
-        says="Certificate of the CA. Default: the one stored with its key.",
+        says="Certificate of the CA. Default: as before, or the one stored with its key.",
     ),
     _string_option(
         "--ca-on",
@@ -96,15 +96,16 @@ _OPTIONS = (
     ),
     click.option("--self-signed", is_flag=True, help="Make self-signed certificates, for tests."),
     _string_option(
-        "--subject", metavar="NAME", says="Subject of new certificates. Default: CN=the first server name.", cls=Rare
+        "--subject",
+        metavar="NAME",
+        says="Subject of new certificates. Default: as before, or CN=the first server name.",
+        cls=Rare,
     ),
     click.option(
         "--days",
         cls=Rare,
         type=click.IntRange(1, 36_500),
-        default=90,
-        show_default=True,
-        help="Days until new certificates expire.",
+        help="Days until new certificates expire. Default: as before, or 90.",
     ),
     cluster_option,
     _string_option(

@@ -101,7 +101,9 @@ _INACCESSIBLE_SCRIPT = """for path; do [ -r "$path" ] || echo "closed $path"; do
 """Prints `closed PATH` for each argument that cannot be read. `$0` is a folder or empty; everything in that folder must
 be writable too."""
 _HANDSHAKES_SCRIPT = """shake() {
-  said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) && echo "$said"
+  said=$(timeout 10 openssl s_client -connect "$to" -servername "$name" "$@" 2>&1) ||
+    case $said in *"alert certificate required"* | *"Client Certificate Types"*) ;; *) return 1 ;; esac
+  echo "$said"
 }
 shake || {
   echo "$said" | sed -n 's/.*:error:[^:]*:[^:]*:[^:]*:\\([^:]*\\).*/\\1/p' | grep -m1 . ||
@@ -110,7 +112,8 @@ shake || {
 } >&2
 for cipher; do shake -tls1_2 -cipher "$cipher" || true; done"""
 """Makes a default TLS handshake with `$to`, and fails with the reason if that does not work. It then tries a TLS 1.2
-handshake for each argument, a list of cipher suites, and ignores their failures."""
+handshake for each argument, a list of cipher suites, and ignores their failures. A server that asks for a client
+certificate has signed before it refuses, so that is no failure."""
 _KEY_FILES_SCRIPT = """set +e; exec 2>/dev/null
 find -L "$@" -type f -size -256k -exec grep -lE -e '-BEGIN (RSA |EC )?PRIVATE KEY-' {} + | while IFS= read -r path; do
   public=$(openssl pkey -in "$path" -passin pass: -check -pubout) || continue

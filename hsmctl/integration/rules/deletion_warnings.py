@@ -19,6 +19,7 @@ from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
 from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.share_checks import ShareInputs
 from hsmctl.token.rules.key import text
 
 APPLIED = "integration-applied"
@@ -29,6 +30,7 @@ MASTER_KEY_SEEN = "master-key-seen"
 _KEY_ACTIONS = (KeyAction.DELETE_KEY, KeyAction.CHANGE_KEY)
 _RISKY_ACTIONS = (
     *_KEY_ACTIONS,
+    KeyAction.UNSHARE_KEY,
     AccessAction.DELETE_USER,
     AccessAction.CHANGE_PASSWORD,
     ClusterAction.DELETE_CLUSTER,
@@ -91,11 +93,6 @@ def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> I
 def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
     """Return a phrase on how the integration depends on what the step changes; empty if it does not.
 
-    A step on a key matters if the integration uses that key; the step's inputs `label` and `id` are in hex, as in the
-    record. The deletion of any backup matters to every Oracle database with keys in a cluster. The other steps matter
-    only in the integration's own cluster: its deletion always, and a step on a user if the input `name` is the
-    integration's crypto user.
-
     Args:
         record: A journal record with the fields of `journal_fields`.
     """
@@ -114,6 +111,12 @@ def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
         return ""
     if step.action == ClusterAction.DELETE_CLUSTER:
         return "has its keys in this cluster"
+    if step.action == KeyAction.UNSHARE_KEY:
+        user = ShareInputs.of(inputs).with_user
+        labels = [text(bytes.fromhex(label)) for label, _ in record.get("keys", ())]
+        if user.lower() == str(record.get("user")).lower() and step.key_label in labels:
+            return f"uses the key {step.key_label} as {user}"
+        return ""
     if inputs.get("name", "").lower() != str(record.get("user")).lower():
         return ""
     if step.action == AccessAction.CHANGE_PASSWORD:

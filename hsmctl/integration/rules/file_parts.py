@@ -38,6 +38,8 @@ class OwnFile:
     """The path of a file on the host whose content is copied instead of `content`; empty for none."""
     mark: str = ""
     """Text by which hsmctl recognizes the file as its own, for files outside the integration's folder."""
+    edited: bool = False
+    """Whether the content includes lines that somebody has added."""
 
     @property
     def secret(self) -> bool:
@@ -191,6 +193,19 @@ def blank_out_block(integration_name: str, path: str, text: str) -> str:
     return text
 
 
+def numbered_lines(integration_name: str, part: FilePart, text: str) -> dict[int, str]:
+    """Return the lines that a file's text has in the place of a part, by number, each with its line end."""
+    all_lines = dict(enumerate((f"{line}\n" for line in text.removesuffix("\n").split("\n")), 1))
+    if isinstance(part, OwnFile):
+        return all_lines
+    block = _find_block(integration_name, part.path, text)
+    if block is None:
+        return {}
+    begin = text.count("\n", 0, block.start()) + 1
+    end = begin + block[0].rstrip().count("\n")
+    return {number: line for number, line in all_lines.items() if begin < number < end and line != _WAS_EMPTY}
+
+
 def _file_with_block(integration_name: str, block: MarkedBlock, file: HostFile | None) -> EditedFile:
     text = file.content if file else ""
     return EditedFile(insert_block(integration_name, block, text, was_empty=file is not None and not text))
@@ -247,7 +262,7 @@ def _describe_change(change: OwnFile | EditedFile | None, old_text: str) -> list
         return [f"{heading}, a copy of {change.copy_of}"]
     if not change.derived or change.topic in ("certificate", "key reference"):
         return [heading]
-    return [heading, *_diff_lines("" if change.secret else old_text, change.content)]
+    return [heading, *_diff_lines("" if change.secret and not change.edited else old_text, change.content)]
 
 
 def _diff_lines(old: str, new: str) -> list[str]:

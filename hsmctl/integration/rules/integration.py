@@ -21,6 +21,8 @@ from hsmctl.token.rules.key import Identity, ObjectClass
 
 FOLDER = "/etc/hsmctl/integrations"
 RECORD = "integration.json"
+LOCAL_FILES = "local*.conf"
+"""The operator's own files in an integration's folder, which the site of NGINX or Apache includes."""
 LAB_TOKENS = "/var/lib/hsmctl"
 """The folder for the copies of the lab's keys, because service users cannot enter the lab's own folder."""
 NAME = re.compile(r"(?!.*--)[a-z0-9][a-z0-9_-]{0,31}")
@@ -114,6 +116,8 @@ class Integration:
     server_names: tuple[str, ...] = ()
     upstream: str = ""
     """The HOST:PORT to which the site forwards requests; empty if it only answers with status 204."""
+    includes_local: bool = False
+    """Whether the site includes the `LOCAL_FILES`; those of earlier releases do not."""
     user: str = ""
     """The account on the host that the service runs as."""
     unit: str = ""

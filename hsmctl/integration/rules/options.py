@@ -56,7 +56,7 @@ class CertificateSource:
     self_signed: bool = False
     csr_folder: str = ""
     subject: str = ""
-    days: int = 90
+    days: int | None = None
 
     @property
     def chosen(self) -> list[str]:

@@ -58,6 +58,8 @@ class OtherSites:
     """The addresses and ports on which the host accepts connections now."""
     installed: Integration | None = None
     """The integration as the host records it now; None if the host has no record of it."""
+    served_names: Sequence[str] = ()
+    """The names that the site already has on this address and port; none if it is new there."""
     wrote: bool = False
     """Whether the host has files of the integration but no record, which would name its port."""
 
@@ -65,6 +67,15 @@ class OtherSites:
         """Return the first conflict with another site or listener, or an ok finding if there is none."""
         conflict = next(self._conflicts(), None)
         return conflict or ok(TOPIC, f"no other site or listener on port {self._port} is shadowed")
+
+    def new_conflict(self) -> Finding:
+        """Return the first conflict that the change creates, or an ok finding."""
+        if not self.served_names:
+            return self.finding()
+        conflicts: tuple[Finding, ...] = ()
+        if self._new_names:
+            conflicts = (*self._name_conflicts(self._new_names), *self._default_conflicts(), *self._unresolved())
+        return next(iter(conflicts), ok(TOPIC, "the change takes no requests from another site"))
 
     def findings(self) -> Iterator[Finding]:
         """Yield all findings about an installed site: conflicts, and reasons why clients cannot reach it."""
@@ -114,12 +125,14 @@ class OtherSites:
             yield bad("site", message, f"--listen {listen}, or another port")
 
     def warnings(self) -> Iterator[str]:
-        """Yield a warning if the port's default site has so far answered names that the integration takes over."""
-        previous_names = (
-            self.installed.server_names if self.installed and self.installed.listen == self.one.listen else ()
-        )
-        new_names = [name for name in self.one.server_names if name not in previous_names]
-        if new_names and (default := self._default_site) and not default.rejects:
+        """Warn of a conflict that exists already, and of names that the port's default site has answered so far."""
+        if conflict := next(self._conflicts(), None):
+            yield f"{conflict.says} (" + conflict.fix + ")"
+        new_names = self._new_names
+        default = self._default_site
+        if not new_names or default is None or default.rejects:
+            return
+        if default.default or not self._is_read_after_own_site(default):
             yield (
                 f"{', '.join(new_names)} will no longer get the default site of port {self._port}, "
                 f"which is in {default}"
@@ -152,6 +165,10 @@ class OtherSites:
         )
         reads_site = any(listener.file == site_path(self.one) for listener in self.listeners)
         return self.one.product is Product.APACHE and reads_site and not (has_other_listen or self.own_listen)
+
+    @property
+    def _new_names(self) -> list[str]:
+        return [name for name in self.one.server_names if name not in self.served_names]
 
     @property
     def _port(self) -> int:
@@ -187,13 +204,7 @@ class OtherSites:
         return any(listener.file == site_path(self.one) for listener in self.listeners[: self.listeners.index(other)])
 
     def _conflicts(self) -> Iterator[Finding]:
-        """Yield a finding for each way in which the site competes with another for connections or names.
-
-        In this order: a listener that is not a virtual host has the same port on an overlapping address; a site on a
-        wider address would lose connections; a site on the same address has one of the names; the port's default site
-        is affected; Apache's main server would lose the port. A port or name in an unresolved variable gives an unknown
-        finding. Last, another program may have the port open.
-        """
+        """Yield a finding for each way in which the site competes with another for connections or names."""
         port = self._port
         name = self.one.name
         for listener in self._others_on_port:
@@ -202,7 +213,7 @@ class OtherSites:
             elif listener.site and listener not in self._sites_on_same_address and self._shadows(listener):
                 message = f"{name} takes the connections to {self.one.listen} from the site in {listener}"
                 yield bad(TOPIC, message, self._conflict_fix(listener))
-        yield from self._name_conflicts()
+        yield from self._name_conflicts(self.one.server_names)
         yield from self._default_conflicts()
         for listener in (
             listen
@@ -214,17 +225,20 @@ class OtherSites:
                 yield bad(
                     TOPIC, f"{name} takes port {port} from the main server ({listener})", self._other_port_fix("")
                 )
+        yield from self._unresolved()
+        if self._is_port_used_by_other_program():
+            message = f"port {port} is in use, but not by anything in the configuration of {self.one.product}"
+            yield bad(
+                TOPIC, message, f"ss -ltnp on {self.one.host} names the program; stop it, or {self._other_port_fix('')}"
+            )
+
+    def _unresolved(self) -> Iterator[Finding]:
         for listener in (*self.listeners, *self.listens):
             if listener.ports is None or (
                 listener in self._sites_on_same_address and any("${" in name for name in listener.names)
             ):
                 message = f"{listener} takes its port or name from a variable that hsmctl cannot resolve"
                 yield unknown(TOPIC, message, "write the value into that file")
-        if self._is_port_used_by_other_program():
-            message = f"port {port} is in use, but not by anything in the configuration of {self.one.product}"
-            yield bad(
-                TOPIC, message, f"ss -ltnp on {self.one.host} names the program; stop it, or {self._other_port_fix('')}"
-            )
 
     def _shadows(self, other: Listener) -> bool:
         """Return whether the integration's site would take connections from a site with a wider scope.
@@ -243,11 +257,9 @@ class OtherSites:
             return self._address not in (ANY, ANY6) or "$" in other.address
         return other.address == wider and not self._sites_on_same_address
 
-    def _name_conflicts(self) -> Iterator[Finding]:
+    def _name_conflicts(self, names: Sequence[str]) -> Iterator[Finding]:
         for site in self._sites_on_same_address:
-            for our_name, their_name in (
-                (our_name, their_name) for our_name in self.one.server_names for their_name in site.names
-            ):
+            for our_name, their_name in ((our_name, their_name) for our_name in names for their_name in site.names):
                 if self._takes_name_from(our_name, their_name, site):
                     message = f"the site in {site} also serves {our_name} on port {self._port}"
                     yield bad(
@@ -293,8 +305,8 @@ class OtherSites:
             return
         if not (any(site.tls for site in self._sites_on_same_address) if is_nginx else default.tls):
             yield bad(TOPIC, f"the site in {default} uses port {port} without TLS", self._other_port_fix(""))
-        elif not default.rejects and all(name in _CATCH_ALL_NAMES for name in default.names):
-            message = f"the default site in {default} serves every name on port {port}, also {self.one.server_names[0]}"
+        elif self._new_names and not default.rejects and all(name in _CATCH_ALL_NAMES for name in default.names):
+            message = f"the default site in {default} serves every name on port {port}, also {self._new_names[0]}"
             name_directive = "server_name" if is_nginx else "ServerName"
             yield bad(
                 TOPIC,
@@ -302,7 +314,7 @@ class OtherSites:
                 f"if that site is for other names, give it its {name_directive}; " + self._conflict_fix(default),
             )
         elif (
-            not default.default
+            not (default.default or self.served_names)
             and (later_sites := [site for site in self._sites_on_same_address if self._is_read_after_own_site(site)])
             and all(site in later_sites or site.conditional for site in self._sites_on_same_address)
         ):
@@ -340,7 +352,9 @@ class OtherSites:
         )
         listen = f"{address_prefix}{free_port}"
         if self.installed:
-            return "run " + self.one.command("apply").with_changes(options={"--listen": listen})
+            move = self.one.command("apply").with_changes(options={"--listen": listen})
+            names = ", ".join(self.installed.server_names)
+            return "run " + move + f", which takes hsmctl's site for {names} off port {self.installed.port}"
         return f"repeat the command with --listen {shell_word(listen)}"
 
     def _conflict_fix(self, other: Listener) -> str:

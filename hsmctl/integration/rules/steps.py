@@ -50,8 +50,8 @@ class IntegrationAction(StrEnum):
 class _ChangeInputs(Inputs):
     """The stored form of an `IntegrationChange`.
 
-    `integration` and `before` are records as JSON; `before` is empty for a new integration. `removes` and `running` are
-    `yes` or empty.
+    `integration` and `before` are records as JSON; `before` is empty for a new integration. `removes`, `running` and
+    `has_site` are `yes` or empty.
     """
 
     integration: str
@@ -59,6 +59,7 @@ class _ChangeInputs(Inputs):
     removes: str
     running: str
     password_file: str
+    has_site: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,10 +81,12 @@ class IntegrationChange:
     removes: bool = False
     running: bool = False
     """Whether the service was running when the plan was made."""
+    has_site: bool = False
+    """Whether the server's configuration had the site of `before` when the plan was made."""
     started_meanwhile: bool = False
     """Whether an earlier step has the result `STARTED_MEANWHILE`."""
     password_file: str = ""
-    """The file with the password of a crypto user other than hsmctl's configured one; empty to prompt for it."""
+    """The file with the password of the crypto user; empty for the context's, or a prompt."""
     replaced: tuple[ServiceKey, ...] = ()
     """The keys whose certificate on the token an earlier step has replaced, each with the certificate that it had."""
 
@@ -100,6 +103,7 @@ class IntegrationChange:
             before=parse_record(inputs.before) if inputs.before else None,
             removes=bool(inputs.removes),
             running=bool(inputs.running),
+            has_site=bool(inputs.has_site),
             started_meanwhile=STARTED_MEANWHILE.keys() <= earlier_results.keys(),
             password_file=inputs.password_file,
             replaced=tuple(
@@ -116,6 +120,7 @@ class IntegrationChange:
             before=format_record(self.before) if self.before else "",
             removes="yes" if self.removes else "",
             running="yes" if self.running else "",
+            has_site="yes" if self.has_site else "",
             password_file=self.password_file,
         )
         return replace(step, inputs={**inputs.stored(), **step.inputs})
@@ -124,6 +129,20 @@ class IntegrationChange:
     def after(self) -> Integration | None:
         """The settings that the host has after the change; None for a removal."""
         return None if self.removes else self.integration
+
+    @property
+    def served_names(self) -> tuple[str, ...]:
+        """The names that the site already has on its new address and port."""
+        if self.before and self.has_site and self.before.listen == self.integration.listen:
+            return self.before.server_names
+        return ()
+
+    @property
+    def extends_site(self) -> bool:
+        """Whether the site gains a name, an address or a port, and so can take requests from another."""
+        if self.removes or self.integration.product not in SERVERS:
+            return False
+        return not set(self.integration.server_names) <= set(self.served_names)
 
     @property
     def paths(self) -> list[str]:

@@ -6,12 +6,12 @@ the host. The set-up follows the CloudHSM user guide, page third-offload-linux-o
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from textwrap import indent
 
-from hsmctl.integration.rules.file_parts import TOP, FilePart, MarkedBlock, OwnFile, lines
-from hsmctl.integration.rules.host import layout_of, main_file
-from hsmctl.integration.rules.integration import ENGINES, HsmLibrary, Integration, Product
+from hsmctl.integration.rules.file_parts import TOP, FilePart, MarkedBlock, OwnFile, lines, numbered_lines
+from hsmctl.integration.rules.host import HostFile, layout_of, main_file
+from hsmctl.integration.rules.integration import ENGINES, LOCAL_FILES, HsmLibrary, Integration, Product
 from hsmctl.integration.rules.openssl import key_source
 
 CHROOT = r"[ \t]*chroot[ \t]"
@@ -52,6 +52,18 @@ def site_path(integration: Integration) -> str:
     Its name sorts last, because Red Hat's ssl.conf sets SSLCryptoDevice too, and the last setting wins.
     """
     return f"{integration.home}/{layout_of(integration).sites}/zz-hsmctl-{integration.name}.conf"
+
+
+def has_site(integration: Integration, parts: Sequence[FilePart], host_files: Mapping[str, HostFile]) -> bool:
+    """Return whether the host has the site of an installed integration, which somebody may have disabled."""
+    path = site_path(integration) if layout_of(integration).sites else main_file(integration)
+    text = host_files.get(path, HostFile()).content
+    return any(
+        integration.port in line.partition("#")[0]
+        for part in parts
+        if part.path == path
+        for line in numbered_lines(integration.name, part, text).values()
+    )
 
 
 def _site_file(integration: Integration, content: str) -> OwnFile:
@@ -95,6 +107,7 @@ def _nginx_site(integration: Integration) -> str:
         f"listen {integration.listen} ssl;",
         f"server_name {' '.join(integration.server_names)};",
         f"include {integration.path('tls.conf')};",
+        f"include {integration.path(LOCAL_FILES)};" if integration.includes_local else "",
         *(proxy if integration.upstream else ("return 204;",)),
         end="}",
     )
@@ -146,6 +159,7 @@ def _apache_site(integration: Integration) -> str:
         f"ServerName {concrete_server_name(integration)}",
         f"ServerAlias {' '.join(integration.server_names)}",
         f"Include {integration.path('tls.conf')}",
+        f"IncludeOptional {integration.path(LOCAL_FILES)}" if integration.includes_local else "",
         *(proxy if integration.upstream else ("Redirect 204 /",)),
         end="</VirtualHost>",
     )

@@ -1,0 +1,257 @@
+"""An update is the difference from what is installed: it keeps what is there, and names what it drops."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+from support.token.softhsm_token import PASSWORD, USER
+from support.world import CLUSTER, NOW
+
+from hsmctl.base.private_files import write_private
+from hsmctl.base.secret import Source, SourceKind
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.integration.rules.deletion_warnings import add_service_warnings
+from hsmctl.integration.rules.host import HostFile
+
+WEB = "/etc/hsmctl/integrations/web"
+TLS = f"{WEB}/tls.conf"
+SITE = "/etc/nginx/conf.d/zz-hsmctl-web.conf"
+LATER = "/etc/nginx/conf.d/zzz.conf"
+HAPROXY = "/etc/haproxy/haproxy.cfg"
+RENEW = "integration apply web --self-signed"
+INSTALL = f"{RENEW} --server-name a.test --key tls --product"
+VERIFY = "ssl_verify_client on;\n"
+
+
+@pytest.fixture
+def web(world):
+    world.do(f"{INSTALL} nginx")
+    return world
+
+
+def edit(world, path: str, old: str, new: str, **values) -> None:
+    file = world.host.files[path]
+    assert old in file.content
+    world.host.files[path] = replace(file, content=file.content.replace(old, new, 1), **values)
+
+
+def add_site(world, name: str, flags: str = "") -> None:
+    world.host.files[LATER] = HostFile(f"server {{ listen 443 ssl {flags}; server_name {name}; }}")
+
+
+def interrupt(world, line: str, connections: int) -> str:
+    world.host.connections = connections
+    world.do(line, 3)
+    world.host.connections = 100
+    return f"operation resume {world.do('operation list -o name').out}"
+
+
+@pytest.mark.parametrize("site", [("blog.test",), ("_", "default_server")])
+def test_a_later_site_is_no_conflict(web, site) -> None:
+    add_site(web, *site)
+    assert "warning" not in web.do(RENEW).err
+    assert web.problems() == {}
+
+
+def test_only_a_conflict_that_the_plan_creates_is_refused(web) -> None:
+    add_site(web, "a.test blog.test")
+    assert "also serves a.test" in web.do(RENEW).err
+    assert "default site" not in web.do(f"{RENEW} --server-name a.test,b.test").err
+    refusal = web.do(f"{RENEW} --server-name a.test,blog.test", 5).err
+    assert "also serves blog.test" in refusal
+    assert "off port 443" in refusal
+    assert "takes the connections" in web.do(f"{RENEW} --listen 10.0.0.5:443", 5).err
+
+
+def test_a_new_name_is_not_taken_from_a_catch_all_site(web) -> None:
+    add_site(web, "_", "default_server")
+    assert "also b.test" in web.do(f"{RENEW} --server-name a.test,b.test", 5).err
+
+
+def test_a_disabled_site_does_not_come_back_over_its_successor(web) -> None:
+    del web.host.files[SITE]
+    add_site(web, "a.test")
+    assert "also serves a.test" in web.do(RENEW, 5).err
+
+
+def test_unreadable_sites_block_only_a_new_name(web) -> None:
+    web.host.files[LATER] = HostFile("server {")
+    assert "other sites were not checked" in web.do(RENEW).err
+    web.do(f"{RENEW} --server-name b.test", 5)
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--server-name b.test", "no longer serve a.test;"),
+        ("--listen 8443", "no longer serve a.test on port 443, but only on port 8443"),
+        ("--listen 127.0.0.1:443", "but only on 127.0.0.1:443"),
+        ("--generate ec", "no longer use the RSA-2048 key tls"),
+    ],
+)
+def test_what_is_dropped_is_named(web, options, words) -> None:
+    assert words in web.do(f"{RENEW} {options} --dry-run").out
+
+
+def test_an_update_that_only_adds_has_no_warning(world) -> None:
+    world.do(f"{INSTALL} nginx --listen 127.0.0.1:443")
+    options = "--listen 443 --server-name b.test,a.test --key tls --generate ec"
+    assert "warning" not in world.do(f"{RENEW} {options} --dry-run").out
+
+
+@pytest.mark.parametrize(
+    ("product", "path", "before"),
+    [
+        ("nginx", TLS, "ssl_protocols"),
+        ("nginx", SITE, "}"),
+        ("nginx", "/etc/nginx/nginx.conf", "env "),
+        ("nginx", f"{WEB}/run", "exec"),
+        ("apache", "/etc/httpd/conf.d/zz-hsmctl-web.conf", "</VirtualHost>"),
+        ("haproxy", HAPROXY, "    http-request"),
+        ("tomcat", "/etc/tomcat10/server.xml", "</Connector>"),
+    ],
+)
+def test_added_lines_stay_in_their_place_until_the_removal(world, product, path, before) -> None:
+    world.do(f"{INSTALL} {product}")
+    edit(world, path, before, f"added marker;\n{before}")
+    world.do(f"{RENEW} --listen 8443 --generate ec")
+    assert f"added marker;\n{before}" in world.host.files[path].content
+    assert world.problems() == {}
+    assert f"(added) of {path}" in world.do("integration remove web --confirm p1-web").err
+    assert "marker;" not in str(world.journal.written)
+
+
+def test_a_site_of_an_earlier_release_keeps_its_lines_and_gains_the_include(web) -> None:
+    edit(web, SITE, "    return", "location /a {\ndeny all;\n}\n    return")
+    expected = web.host.files[SITE]
+    edit(web, SITE, f"    include {WEB}/local*.conf;\n", "")
+    record = json.loads(web.host.files[f"{WEB}/integration.json"].content)
+    del record["includes_local"]
+    web.host.files[f"{WEB}/integration.json"] = HostFile(json.dumps(record))
+    assert web.problems() == {}
+    assert "reload nginx" in web.do(RENEW).err
+    assert web.host.files[SITE] == expected
+
+
+def test_a_local_file_outlasts_the_removal(web) -> None:
+    web.host.files[f"{WEB}/local.conf"] = HostFile(VERIFY)
+    assert "local.conf is kept" in web.do("integration remove web --confirm p1-web").err
+    assert web.host.files[f"{WEB}/local.conf"].content == VERIFY
+
+
+@pytest.mark.parametrize(
+    ("product", "path", "old", "new"),
+    [
+        ("nginx", TLS, "TLSv1.2 ", ""),
+        ("nginx", SITE, "return 204", "root /srv"),
+        ("haproxy", HAPROXY, " ssl ", " ssl verify required "),
+    ],
+)
+def test_a_changed_line_of_the_site_is_not_overwritten(world, product, path, old, new) -> None:
+    world.do(f"{INSTALL} {product}")
+    original = world.host.files[path]
+    edit(world, path, old, new)
+    assert "cannot keep line" in world.problems()["configuration"]
+    assert f"of {path}" in world.do(f"{RENEW} --dry-run", 5).out
+    (changed,) = set(world.host.files[path].content.splitlines()) - set(original.content.splitlines())
+    edit(world, path, changed, "")
+    world.do(RENEW)
+    assert world.host.files[path] == original
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new", "values", "words"),
+    [
+        ("tls.conf", "ssl_ciphers", "# ssl_ciphers", {}, "deletes line 4 of"),
+        ("openssl.cnf", "activate = 1", "activate = marker", {}, "(activate)"),
+        ("run", "exec", "touch marker\nexec", {"owner": "www-data"}, "(touch)"),
+        ("run", "exec", "touch marker\nexec", {"mode": 0o777}, "(touch)"),
+        ("environment", "", "export TOKEN='a\nmarker=b'\n", {}, "set for TOKEN in"),
+        ("rsa.crt", "", "marker\n", {}, "--cert FILE"),
+    ],
+)
+def test_a_repair_names_what_it_discards(web, file, old, new, values, words) -> None:
+    path = f"{WEB}/{file}"
+    original = web.host.files[path]
+    edit(web, path, old, new, **values)
+    said = web.do("integration apply web").err
+    assert words in said
+    assert "marker" not in said
+    assert web.host.files[path] == original
+
+
+def test_an_outdated_pin_is_no_edit(world) -> None:
+    world.do(f"{INSTALL} tomcat")
+    edit(world, f"{WEB}/environment", PASSWORD, "earlier")
+    assert "warning" not in world.do(f"{RENEW} --dry-run").out
+
+
+def test_a_private_file_with_added_lines_stays_private(web) -> None:
+    edit(web, SITE, "}", "set $secret marker;\n}", mode=0o600, owner="deploy")
+    assert "marker" not in web.do("integration plan web --listen 8443").out
+    web.do(f"{RENEW} --listen 8443")
+    assert web.host.files[SITE].mode == 0o600
+
+
+@pytest.mark.parametrize(("connections", "refuses", "code"), [(2, "", 0), (3, "nginx -t", 5)])
+def test_a_line_added_during_an_interruption_stays(web, connections, refuses, code) -> None:
+    resume = interrupt(web, f"{RENEW} --generate ec", connections)
+    edit(web, TLS, "", VERIFY)
+    web.host.refuses = refuses
+    web.do(resume, code)
+    assert VERIFY in web.host.files[TLS].content
+    assert web.problems() == {}
+
+
+def test_a_line_changed_during_an_interruption_stays(web) -> None:
+    resume = interrupt(web, "integration apply web", 2)
+    edit(web, TLS, "TLSv1.2 ", "")
+    assert "would be lost" in web.do(resume, 5).err
+    assert "TLSv1.2" not in web.host.files[TLS].content
+
+
+def test_a_renewal_keeps_days_subject_and_ca_certificate(web) -> None:
+    renew = "integration apply web --ca-key ca"
+    web.do(f"{renew} --ca-cert ca.pem --days 30 --subject 'CN=a.test,O=\"A, B\",E=a@a.test'")
+    rest = r"O=A\, B,1.2.840.113549.1.9.1=a@a.test"
+    assert f"CN=a.test,{rest} and tls, for 30 days" in web.do(renew).err
+    assert f"CN=b.test,{rest} and web-ec, for 30 days" in web.do(f"{renew} --generate ec --server-name b.test").err
+    assert "CN=c and web-ec, for 90 days" in web.do(f"{renew} --days 90 --subject CN=c").err
+    assert web.problems() == {}
+
+
+def test_the_default_subject_follows_the_first_name(web) -> None:
+    assert "for CN=b.test and" in web.do(f"{RENEW} --server-name b.test,a.test --dry-run").out
+
+
+def test_a_renewal_takes_the_newest_certificate_of_its_own_ca(web) -> None:
+    renew = "integration apply web --ca-key second"
+    web.do("integration apply web --ca-key ca --ca-cert ca.pem")
+    web.do("key generate EC --label second --for ca")
+    assert "--ca-cert" in web.do(renew, 5).err
+    for days in (100, 200):
+        web.do(f"key selfsign second --subject CN=Second --ca --days {days} --out {days}.pem")
+    web.do(f"{RENEW} --days 3650")
+    assert "for 100 days" in web.do(f"{renew} --ca-cert 100.pem").err
+    web.do("key cert import 200.pem --key second")
+    web.do(renew)
+    (key,) = web.do("integration show web -o json").document["data"]["keys"]
+    assert key["root"] == (web.folder / "200.pem").read_text()
+
+
+def test_the_password_file_counts_for_the_contexts_own_user(web, tmp_path) -> None:
+    write_private(tmp_path / "password", PASSWORD.encode())
+    token = replace(web.context.tokens[0], password=Source(SourceKind.FILE, (str(tmp_path / "missing"),)))
+    web.context = replace(web.context, tokens=(token,))
+    web.do(f"integration apply web --ca-key ca --ca-cert ca.pem --password-file {tmp_path}/password")
+
+
+@pytest.mark.parametrize(("label", "user", "count"), [("tls", USER, 1), ("tls", "other", 0), ("ca", USER, 0)])
+def test_unsharing_the_key_from_the_services_user_warns(world, label, user, count) -> None:
+    world.as_cloudhsm()
+    world.do(f"{INSTALL} nginx")
+    step = Step(action="unshare-key", says="", inputs={"with_user": user}, key_label=label)
+    plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=CLUSTER, steps=(step,))
+    assert len(add_service_warnings(plan, world.journal.summary).warnings) == count
