@@ -41,6 +41,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, KeyKind, KeySpe
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import Purpose, attributes_for
+from hsmctl.token.rules.key_record import deletion_record
 from hsmctl.token.rules.mechanism import TokenFacts
 from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Reading, Replica
@@ -260,9 +261,26 @@ class ServiceKeys:
         with self._user_connection.token_opener.open_first(self.replicas, seconds_left()) as (replica, token):
             for issuer in issuers:
                 digest = sha256(bytes(issuer.template["value"])).digest()[:8]
-                _replace_certificate(token, issuer, f"issuer-{digest.hex()}".encode(), digest)
-            _replace_certificate(token, leaf, key.identity.label, key.identity.key_id)
+                self._replace_certificate(replica, token, issuer, f"issuer-{digest.hex()}".encode(), digest)
+            self._replace_certificate(replica, token, leaf, key.identity.label, key.identity.key_id)
             self._user_connection.use(CertificateNotes).note_stored(replica, token)
+
+    def _replace_certificate(
+        self, replica: Replica, token: Token, certificate: Imported, label: bytes, key_id: bytes
+    ) -> None:
+        """Make this the only certificate with its label and id. Deletions are journaled, or they would look lost."""
+        identity_attributes = _certificate_identity(label, key_id)
+        stored = token.objects.find(identity_attributes)
+        values = [token.objects.values(handle).get("value") for handle in stored]
+        if values == [certificate.template["value"]]:
+            return
+        replaced = KeySearch.for_token(token).find_identities([Identity(ObjectClass.CERTIFICATE, key_id, label)])
+        for handle in stored:
+            token.objects.destroy(handle)
+        with after_change("the previous certificate was deleted") if stored else nullcontext():
+            for old in replaced:
+                self.connection.journal.append("key-deleted", deletion_record(old, replica))
+            token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})
 
     def check_presence(self, identities: Sequence[Identity]) -> Iterator[Finding]:
         """Check that the keys are on every HSM.
@@ -323,16 +341,3 @@ def _single_reference(key: ServiceKey, reported: Sequence[ReportedKey]) -> str:
 
 def _certificate_identity(label: bytes, key_id: bytes) -> dict[str, bytes | int]:
     return {"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE], "label": label, "id": key_id}
-
-
-def _replace_certificate(token: Token, certificate: Imported, label: bytes, key_id: bytes) -> None:
-    """Make this the only certificate with its label and id on the token."""
-    identity_attributes = _certificate_identity(label, key_id)
-    stored = token.objects.find(identity_attributes)
-    values = [token.objects.values(handle).get("value") for handle in stored]
-    if values == [certificate.template["value"]]:
-        return
-    for handle in stored:
-        token.objects.destroy(handle)
-    with after_change("the previous certificate was deleted") if stored else nullcontext():
-        token.objects.create({**certificate.template, **identity_attributes, "token": True, "private": False})

@@ -255,3 +255,12 @@ def test_unsharing_the_key_from_the_services_user_warns(world, label, user, coun
     step = Step(action="unshare-key", says="", inputs={"with_user": user}, key_label=label)
     plan = Plan(title="", region="", account="", made_at=NOW, cluster_id=CLUSTER, steps=(step,))
     assert len(add_service_warnings(plan, world.journal.summary).warnings) == count
+
+
+def test_a_renewal_journals_the_certificate_that_it_deletes_from_the_token(world) -> None:
+    world.do(f"{INSTALL} java --user build")
+    start = len(world.journal.written)
+    world.do(RENEW)
+    (deletion,) = (record for record in world.journal.written[start:] if record["kind"] == "key-deleted")
+    assert deletion["class"] == "certificate"
+    assert deletion["label"] == b"tls".hex()
