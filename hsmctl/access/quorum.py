@@ -10,8 +10,8 @@ from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminPlans
 from hsmctl.access.user_signing_keys import UserSigningKeys
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Partial, after_change
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice
+from hsmctl.base.errors import Conflict, Denied, DeviceError, Partial, after_change
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact, finish_by_repeating
@@ -22,13 +22,26 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.approvals import registration_results
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
+from hsmctl.host.rules.cli_messages import TOO_FEW_APPROVALS
 from hsmctl.host.rules.key_place import normalize_key_place
-from hsmctl.host.rules.quorum import QuorumToken, QuorumTopic, QuorumValues, approvals, check_value
+from hsmctl.host.rules.quorum import (
+    MAX_VALUE,
+    MIN_VALUE,
+    QuorumToken,
+    QuorumTopic,
+    QuorumValues,
+    approvals,
+    approvers,
+    check_value,
+)
 from hsmctl.host.rules.user import HsmUser, Role, find
 from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
+
+_REFUSAL = "refusal"
+"""The name of the step result that says why an HSM lacks the new value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +74,8 @@ class QuorumValueInputs(Inputs):
 
     service: QuorumTopic
     value: int
+    previous: int | None = None
+    """The number when the plan was made; None if the HSMs disagreed, or an earlier version made it."""
 
     @property
     def results(self) -> StepResults:
@@ -116,7 +131,7 @@ class Quorums(AdminPlans):
                 to_finish=finish_by_repeating,
             ),
         }
-        return Playbook(runners)
+        return Playbook(runners, check_result=_check_value_set)
 
     def state(self, cluster: Cluster, host: str | None = None) -> QuorumState:
         """Read quorum values, approvers and open tokens, without a login.
@@ -174,9 +189,13 @@ class Quorums(AdminPlans):
         new_text = _approvals_text(approvals(value))
         title = f"set the quorum of the service '{service}' to {new_text}"
         says = f"{title} (currently {_approvals_text(state.values[service])})"
-        step = access.step(
-            AccessAction.SET_QUORUM, says, Effect.CHANGE, QuorumValueInputs(service=service, value=value)
-        )
+        inputs = QuorumValueInputs(service=service, value=value, previous=state.values[service])
+        if service is QuorumTopic.QUORUM and inputs.previous is None and not approvals(value):
+            says += f", after setting it to {MIN_VALUE} on every HSM"
+            if not access.bundle:
+                fix = OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
+                raise Conflict("the change needs quorum approval", "an HSM still has this quorum", fix)
+        step = access.step(AccessAction.SET_QUORUM, says, Effect.CHANGE, inputs)
         effects = ChangeEffects(service=QuorumTopic.QUORUM)
         warnings = _single_admin_warnings(state.values, service, value)
         return replace(self._plan(cluster, access, title, (step,), effects, warnings), checked_actions=(step.action,))
@@ -214,31 +233,104 @@ class Quorums(AdminPlans):
         return self.plan_set(cluster, AdminAccess.of(steps[0].inputs), inputs.service, inputs.value).checks
 
     def _set_value(self, step: Step, _: StepResults) -> Wait[StepResults]:
+        """Set the value. If the HSMs then differ, the operation still ends, so that it blocks no repetition."""
         inputs = QuorumValueInputs.of(step.inputs)
+        if inputs.service is not QuorumTopic.QUORUM or self._read_value(step) is not None:
+            refusal = yield from self._send_value(step, inputs.value)
+        else:
+            refusal = yield from self._equalize(step, max(inputs.value, MIN_VALUE))
+            if not refusal and not approvals(inputs.value):
+                with after_change(f"the quorum was set to {MIN_VALUE}"):
+                    refusal = yield from self._send_value(step, inputs.value)
+        return {_REFUSAL: refusal} if refusal else inputs.results
 
-        def act(session: CliSession, approval: Approval | None) -> None:
-            session.set_quorum_value(inputs.service, inputs.value, approval)
+    def _equalize(self, step: Step, value: int) -> Wait[str]:
+        """Set the quorum for quorum changes on HSMs that disagree about it; returns as `_send_value` does.
 
-        yield from self.use(Admins).act(step, QuorumTopic.QUORUM, act)
-        with after_change("the quorum was set"):
-            is_set = self._find_value_set(step, {}) is not None
-        if not is_set:
-            raise Partial(step.says, "an HSM still has another value", Command("quorum status", cluster=SAME_CLUSTER))
-        return inputs.results
+        No listing shows their numbers. An HSM without a quorum issues no token, so the value is first sent without
+        approvals. Then the approvers sign, and one more of them each time that an HSM finds them too few.
+        """
+        access = AdminAccess.of(step.inputs)
+        refusal = yield from self._send_value(step, value)
+        if not refusal or not access.bundle:
+            return refusal
+        with self._open_console(step) as console:
+            most = min(len(approvers(console.users())), MAX_VALUE)
+        likely_number = max((value, *self._recorded_values(access.cluster_id)))
+        for count in range(min(likely_number, most), most + 1):
+            with after_change("some HSMs may have the new quorum"):
+                refusal = yield from self._send_value(step, value, count)
+            if TOO_FEW_APPROVALS not in refusal:
+                break
+        return refusal
+
+    def _recorded_values(self, cluster_id: str) -> list[int]:
+        """Return the quorums for quorum changes that an HSM may have, according to the journal."""
+        values: list[int] = []
+        for operation in self.connection.operations.all():
+            for record in operation.steps:
+                if (operation.target, record.step.action) != (cluster_id, AccessAction.SET_QUORUM):
+                    continue
+                inputs = QuorumValueInputs.of(record.step.inputs)
+                if record.changed and inputs.service is QuorumTopic.QUORUM:
+                    values = [*values, inputs.value] if inputs.previous is None else [inputs.previous, inputs.value]
+        return values
+
+    def _send_value(self, step: Step, value: int, approvals_if_unknown: int = 0) -> Wait[str]:
+        """Set a value and read it back. Return why an HSM has another one; empty if none has.
+
+        Each HSM decides by itself, so a refusal is raised only if it has left the HSMs in agreement.
+        """
+        was_sent = False
+
+        def send(session: CliSession, approval: Approval | None) -> None:
+            nonlocal was_sent
+            was_sent = True
+            session.set_quorum_value(QuorumValueInputs.of(step.inputs).service, value, approval)
+
+        refusal = None
+        try:
+            yield from self.use(Admins).act(step, QuorumTopic.QUORUM, send, approvals_if_unknown=approvals_if_unknown)
+        except (Denied, DeviceError) as error:
+            if not was_sent:
+                raise
+            refusal = error
+        with after_change("the quorum was sent"):
+            present_value = self._read_value(step)
+        if present_value == approvals(value):
+            return ""
+        if refusal is None:
+            return "an HSM still has another value"
+        if present_value is not None:
+            raise refusal
+        return refusal.why or refusal.what
+
+    def _read_value(self, step: Step) -> int | None:
+        """Return the approvals that the step's service needs; None if the HSMs disagree."""
+        with self._open_console(step) as console:
+            values, _tokens = console.quorum()
+        return values.get(QuorumValueInputs.of(step.inputs).service)
 
     def _find_value_set(self, step: Step, _: StepResults) -> StepResults | None:
         """Return the step's results if the value is already set, and None if the step must run."""
         inputs = QuorumValueInputs.of(step.inputs)
-        with self._open_console(step) as console:
-            values, _tokens = console.quorum()
-        if values.get(inputs.service) == approvals(inputs.value):
-            return inputs.results
-        return None
+        return inputs.results if self._read_value(step) == approvals(inputs.value) else None
 
     def _delete_tokens(self, step: Step, _: StepResults) -> Wait[StepResults]:
         everybody = bool(TokenDeletionInputs.of(step.inputs).everybody)
         yield from self.use(Admins).act(step, None, lambda session, _: session.delete_tokens(everybody=everybody))
         return {}
+
+
+def _check_value_set(plan: Plan, results: StepResults) -> None:
+    """Raise Partial if an HSM lacks the value that a finished plan has set."""
+    if _REFUSAL not in results:
+        return
+    inputs = QuorumValueInputs.of(plan.steps[0].inputs)
+    access = AdminAccess.of(plan.steps[0].inputs)
+    options = {"--admin": access.admin, "--bundle": access.bundle or "approve-quorum.json"}
+    repeat = Command("quorum set", inputs.service, str(inputs.value), cluster=SAME_CLUSTER, options=options)
+    raise Partial(f"not every HSM has the new quorum of the service '{inputs.service}'", results[_REFUSAL], repeat)
 
 
 def _approvals_text(value: int | None) -> str:

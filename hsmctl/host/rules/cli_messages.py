@@ -18,6 +18,7 @@ from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Parti
 from hsmctl.base.text_format import printable
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
+TOO_FEW_APPROVALS = "Too few quorum approvals"
 REPORTED_BY_USERS = "reported by users in public code and issues"
 _REPORTED_FOR_5_18 = "reported by users of SDK 5.18, mainly in github.com/RadiumGu/pix-proxy-samples"
 
@@ -139,7 +140,7 @@ Reported in RadiumGu/pix-proxy-samples.
 
 _CLI_MESSAGES = (
     KnownMessage(
-        "Too few quorum approvals",
+        TOO_FEW_APPROVALS,
         Denied,
         "the quorum token has too few signatures",
         "have more approvers sign the same file: "
@@ -215,9 +216,9 @@ _CLI_MESSAGES = (
     KnownMessage(
         "Key replicate failed on",
         Partial,
-        "the key reached only some HSMs of the destination",
-        "run it again once every HSM answers",
-        "cloudhsm_cli-key-replicate",
+        "the destination has another key with this key reference, or one of its HSMs did not answer",
+        "compare the keys with this reference in both clusters; if they do not differ, run it again",
+        "troubleshoot-sdk5-key-replicate-failures",
     ),
     KnownMessage(
         "user is inconsistent across the cluster",
@@ -229,9 +230,9 @@ _CLI_MESSAGES = (
     KnownMessage(
         "User replicate failed on",
         Partial,
-        "the user reached only some HSMs of the destination",
-        "run it again once every HSM answers",
-        "cloudhsm_cli-user-replicate",
+        "the destination has another user of this name, or is hsm1.medium while the source is hsm2m.medium",
+        "compare the users of both clusters, and delete the unwanted one; on hsm1.medium, create the user instead",
+        "troubleshoot-sdk5-user-replicate-failures",
     ),
     KnownMessage(
         "user does not exist",

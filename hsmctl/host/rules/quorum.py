@@ -29,6 +29,8 @@ from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role
 
 OFF = 1
 """The quorum value of a service that needs no approvals. Every new cluster has it for all services."""
+MIN_VALUE = 2
+"""The smallest quorum that needs approvals."""
 MAX_VALUE = 8
 """The largest quorum value (user guide, quorum token-sign set-quorum-value)."""
 TOKEN_LIFE = timedelta(minutes=10)
@@ -312,6 +314,13 @@ def check_value(users: Sequence[HsmUser], values: QuorumValues, service: QuorumT
         services = ", ".join(values) or "none"
         raise NotFound(f"no quorum service {service}", f"this cluster has: {services}", "choose one of these")
     approver_names = approvers(users)
+    if QuorumTopic.QUORUM in inconsistent_services(values):
+        what = "the quorum for quorum changes differs between HSMs"
+        if service is not QuorumTopic.QUORUM:
+            repair = Command("quorum set", QuorumTopic.QUORUM, Blank("NUMBER"), cluster=SAME_CLUSTER)
+            raise Conflict(what, "only some of them would accept the change", "first set that number: " + repair)
+        if len(approver_names) < MIN_VALUE:
+            raise Conflict(what, f"an HSM needs at least {MIN_VALUE} approvers", next_approver_step(users))
     other_values = {name: number for name, number in values.items() if name != service}
     # The same approvers serve all services, so the spare must exist for the largest value.
     needed = max(value, largest_quorum_value(other_values))

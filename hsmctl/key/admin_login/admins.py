@@ -52,6 +52,7 @@ class Admins(Service):
         role: Role = Role.ADMIN,
         *,
         password: Secret | None = None,
+        approvals_if_unknown: int = 0,
     ) -> Generator[str, None, None]:
         """Log in as the admin of `step`, collect approvals and call `act`; yield progress messages.
 
@@ -62,6 +63,7 @@ class Admins(Service):
         Args:
             service: The quorum service that the action belongs to. None means that no approval is needed.
             password: A password to log in with instead of the admin's stored one.
+            approvals_if_unknown: How many approvals to collect if the HSMs require different numbers.
         """
         access = AdminAccess.of(step.inputs)
         began = self.clock.monotonic()
@@ -80,9 +82,10 @@ class Admins(Service):
                         asked_by=access.admin,
                         path=access.bundle,
                     )
-                    # If HSMs disagree about the number, those that need an approval refuse.
                     quorum_values, _ = console.quorum()
-                    approvals_needed = quorum_values.get(service) or 0
+                    approvals_needed = quorum_values.get(service, 0)
+                    if approvals_needed is None:
+                        approvals_needed = approvals_if_unknown
                     approver_names = approvers(console.users()) if approvals_needed else ()
                     approval = yield from self.use(Approvals).collect(
                         session, request, approvals_needed, approver_names
