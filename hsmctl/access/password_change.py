@@ -159,10 +159,7 @@ class PasswordChanges(Service):
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
             fix = Fix(says="name the place that has the current one", command=command)
             return self._with_confirmation(plan, cluster, name, risk, fix)
-        login = Login(
-            name, self._saved_password(FROM_CONTEXT, name, cluster) or password
-        )  # the breaker needs its source
-        was_refused = self.connection.state.logins.has_refused(self.connection.breaker, cluster.cluster_id, login)
+        was_refused = self._was_refused(cluster.cluster_id, Login(name, password))
         change = stored.change
         was_superseded = change and (
             stored.moved_to or change.is_pending or (stored.place and change.left_in == stored.place)
@@ -454,12 +451,15 @@ class PasswordChanges(Service):
             cluster = self.account.cluster(AdminAccess.of(step.inputs).cluster_id)
             self.use(PasswordPlaces).sole_use(cluster, user.name, user.sink).check()
 
+    def _was_refused(self, cluster_id: str, login: Login) -> bool:
+        return self.connection.state.logins.has_refused(self.connection.breaker, cluster_id, login)
+
     def _is_login_accepted(self, access: AdminAccess, login: Login) -> bool:
         """Return whether every HSM accepts this login. A password that they have refused is not tried again."""
-        if self.connection.breaker.has_refused(access.cluster_id, login):
+        if self._was_refused(access.cluster_id, login):
             return False
         try:
-            self.use(PasswordProofs).log_in(access, login, everywhere=True)
+            self.use(PasswordProofs).log_in(access, replace(login, expects_refusal=True), everywhere=True)
         except PinError:
             return False
         return True
@@ -506,7 +506,7 @@ class PasswordChanges(Service):
         password = yield from self.new_password(step, earlier_results)
         if not _is_own_password(access, user.name):
             return (yield from self._set_on_hsms(step, password))
-        if not self.connection.breaker.has_refused(access.cluster_id, Login(access.admin, password)):
+        if not self._was_refused(access.cluster_id, Login(access.admin, password)):
             with suppress(PinRefused):
                 return (yield from self._set_on_hsms(step, password, log_in_with=password))
         yield "the new password was rejected; logging in with the old one"
@@ -529,11 +529,12 @@ class PasswordChanges(Service):
         """
         user = RoleInputs.of(step.inputs)
         access = AdminAccess.of(step.inputs)
-        breaker = self.connection.breaker
+        new_login = Login(user.name, password)
 
         def change(session: CliSession, approval: Approval | None) -> None:
-            if _is_own_password(access, user.name):  # if the answer is lost, the new password must be tried again
-                breaker.forget(access.cluster_id, Login(access.admin, password))
+            # If the answer is lost, the admin must be able to try its new password again.
+            if _is_own_password(access, user.name) and self._was_refused(access.cluster_id, new_login):
+                self.connection.logins.note_password_set(access.cluster_id, new_login)
             try:
                 session.change_password(user.name, user.role, password, approval)
             except DeviceError as error:  # AWS does not document its message for a user who is logged in

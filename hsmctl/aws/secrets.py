@@ -18,7 +18,7 @@ from hsmctl.aws.errors import DENIED, IamDenial, aws_errors
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
-from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind
+from hsmctl.base.secret import PENDING_SUFFIX, Secret, Source, SourceKind, aws_source
 from hsmctl.base.text_format import shell_word
 
 if TYPE_CHECKING:
@@ -105,6 +105,7 @@ class AwsPassword:
         if value is None or (self._pending and value == self._current._value()):
             return None
         password = password_in(value, self._user, self.says, self._source.json_field)
+        password.source = aws_source(self.word)
         password.version = version
         return password
 

@@ -28,7 +28,7 @@ from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
-from hsmctl.password.io.storage import PasswordStorage, password_storage
+from hsmctl.password.io.storage import PasswordFile, PasswordStorage, password_storage
 from hsmctl.password.same_place import SecretLocation, is_same_place
 
 PASSWORD_LENGTH = 24
@@ -126,7 +126,7 @@ class Passwords(Service):
             source = context.password_source(user) or main_user_source or Source(SourceKind.PROMPT)
             return self.connection.logins.secret(source, Prompt(PromptKind.PASSWORD, user), cluster)
         storage = self.storage(place, user)
-        password = storage.read()
+        password = self._read_for_login(storage, user, cluster)
         if password is None:
             raise Conflict(storage.says, "the saved password is missing", "find out who moved or deleted it")
         return password
@@ -150,7 +150,7 @@ class Passwords(Service):
             storage = self.storage(place, user)
             if pending:
                 storage = storage.pending()
-            password = storage.read() or (yield from self.save(storage, new_password()))
+            password = self._read_for_login(storage, user, cluster) or (yield from self.save(storage, new_password()))
         check_settable(password, self.describe_place(place, user))
         return password
 
@@ -212,6 +212,15 @@ class Passwords(Service):
     def operations_that_set(self, place: str) -> list[Operation]:
         """Return the operations in the journal that have changed something with the password in a place."""
         return [operation for operation in self.connection.operations.all() if _has_set(operation, place, self.home)]
+
+    def _read_for_login(self, storage: PasswordStorage, user: str, cluster: Cluster | str | None) -> Secret | None:
+        """Read a password. If the settings name its file through a link, a team knows its refusal by that name."""
+        password = storage.read()
+        if password is not None and isinstance(storage, PasswordFile):
+            source = self.connection.context_of(cluster).password_source(user)
+            if source and source.file and password_storage(f"file:{source.file}").word == storage.word:
+                password.source = source
+        return password
 
     def _make_cluster_folder(self, place: str) -> None:
         """Create the folder of one cluster's password files, if it is missing.

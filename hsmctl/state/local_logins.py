@@ -51,6 +51,6 @@ class LocalLogins:
             try:
                 yield
             except PinRefused:
-                if login.user and login.password.source and not os.isatty(0):
+                if login.user and login.password.source and not login.expects_refusal and not os.isatty(0):
                     _logger.warning("%s. Keep the folder, or use shared state: hsmctl help team", LOCKOUT_RISK)
                 raise

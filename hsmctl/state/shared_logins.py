@@ -4,8 +4,9 @@ Five failed logins lock a user, and a `FileBreaker` guards only one machine. So 
 bucket, and the others wait for the answer. After a refusal they do not try that value.
 
 The bucket has one object for each cluster, user and source of a password. It lies below `checks/`, where even the
-viewer role may write. A refused value is known there by its version in AWS, or else by a checksum that one in 4,096
-guesses fits. Nothing is derived from any other password.
+viewer role may write. A refused value is known there by its version in AWS. Without one, a crypto user's is known by a
+checksum that one in 4,096 guesses fits. Viewers must learn nothing of an admin's password, so its refusal blocks the
+whole source. Nothing is derived from any other password.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from secrets import token_hex
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import HsmctlError, PinRefused, SourceBlocked, Unreachable
-from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.base.secret import Source, SourceKind, aws_source
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
 from hsmctl.base.typed_json import StoredForm, read_as
@@ -49,7 +50,7 @@ _CHECKSUM_DIGITS = 3
 _CHECKSUM_ROUNDS = 100_000
 _CHECKSUM_SALT = b"hsmctl refused password"
 _ANY_VALUE = ""
-"""Stands for the value in a refusal by an earlier release, which did not say which value it was."""
+"""Stands for the value in a refusal that does not say which value it was: an admin's, or one by an earlier release."""
 _NOT_SHARED = "passwords that were refused on other machines may be tried again"
 
 _logger = logging.getLogger("hsmctl.team")
@@ -82,21 +83,30 @@ class _SharedLogin:
         digest = sha256(ascii((self.cluster, self.user, self.source)).encode()).hexdigest()
         return f"{_FOLDER}{digest[:32]}.json"
 
-    def value_id(self, password: Secret) -> str:
+    def value_id(self, login: Login) -> str:
         """Return what tells a refused password from the other values of its source."""
+        password = login.password
         if password.version:
             return password.version
+        if login.is_admin:
+            return _ANY_VALUE
         # With a salt for each cluster or source, the checksums of one password would add up to a long one.
         digest = pbkdf2_hmac("sha256", password.reveal().encode(), _CHECKSUM_SALT, _CHECKSUM_ROUNDS)
         return digest.hex()[:_CHECKSUM_DIGITS]
 
-    def blocks(self, password: Secret) -> bool:
+    def blocks(self, login: Login) -> bool:
         """Return whether this password is among the refused values."""
-        return bool(self.refused) and self.value_id(password) in self.refused
+        return bool(self.refused) and self.value_id(login) in self.refused
+
+    def without_checksums(self) -> _SharedLogin:
+        """Return an admin's record with a refusal of the whole source in place of an earlier release's checksums."""
+        if aws_source(self.source) or not self.refused:
+            return self
+        return replace(self, refused={_ANY_VALUE: list(self.refused.values())[-1]})
 
     def accepted(self, *value_ids: str) -> _SharedLogin:
         """Return the record after a password has worked or was set, without the refusals that this ends."""
-        refused = {value: message for value, message in self.refused.items() if value not in (_ANY_VALUE, *value_ids)}
+        refused = {value: message for value, message in self.refused.items() if value not in value_ids}
         return replace(self, result=_Result.ACCEPTED, refused=refused)
 
     def body(self) -> bytes:
@@ -122,6 +132,7 @@ class SharedLogins(LocalLogins):
         self._clock = clock
         self._own_announcements: dict[str, str] = {}
         """The ETags of this process's latest announcements, by key. The breaker orders its own logins."""
+        self._converted_admins: set[tuple[str, str]] = set()
 
     @contextmanager
     def gate(self, breaker: FileBreaker, replica: Replica, login: Login, deadline: float) -> Iterator[None]:
@@ -137,19 +148,21 @@ class SharedLogins(LocalLogins):
             return
         cluster = replica.cluster_id or replica.name
         attempt = _SharedLogin(cluster, login.user.lower(), _shared_name(password.source), password.version)
-        if breaker.has_refused(cluster, login) and self._was_reset(attempt, password):
+        if login.is_admin:
+            self._convert_checksums(attempt)
+        if breaker.has_refused(cluster, login) and self._was_reset(attempt, login):
             breaker.forget(cluster, login)
-            self._set_note(attempt, attempt.value_id(password), "")
+            self._set_note(attempt, attempt.value_id(login), "")
         with breaker.gate(replica, login, deadline):
             has_worked = self._note(attempt, attempt.version) == _Result.ACCEPTED
             announced, etag = self._take_turn(attempt, login, deadline, has_worked=has_worked)
             outcome = replace(announced, result=_Result.NO_ANSWER)
             try:
                 yield
-                outcome = announced.accepted()
+                outcome = announced.accepted() if login.is_admin else announced.accepted(_ANY_VALUE)
             except PinRefused as error:
                 etag = None
-                self._share_refusal(attempt, password, error.unknown_message)
+                self._share_refusal(attempt, login, error.unknown_message)
                 raise
             finally:
                 if etag:
@@ -168,14 +181,14 @@ class SharedLogins(LocalLogins):
         last = None
         with self._bucket.optional("passwords that were refused on other machines are unknown"):
             last = _parse(self._get(_SharedLogin(cluster_id, login.user.lower(), _shared_name(password.source))))
-        return last is not None and (last.blocks(password) or _ANY_VALUE in last.refused)
+        return last is not None and (last.blocks(login) or _ANY_VALUE in last.refused)
 
     def forget(self, breaker: FileBreaker, cluster_id: str, login: Login) -> None:
         """Unblock a password that hsmctl has set, for the whole team."""
         super().forget(breaker, cluster_id, login)
 
         def unblock(last: _SharedLogin) -> _SharedLogin:
-            return replace(last.accepted(last.value_id(login.password)), result=_Result.RESET)
+            return replace(last.accepted(_ANY_VALUE, last.value_id(login)), result=_Result.RESET)
 
         with self._bucket.optional("passwords that were refused on other machines stay blocked"):
             for record, _ in self._records_with_refusals():
@@ -192,7 +205,7 @@ class SharedLogins(LocalLogins):
                 at=self._clock.now() - age,
                 fingerprint="",
                 source=record.source,
-                is_outdated=record.result is not _Result.REFUSED,
+                is_outdated=record.result is not _Result.REFUSED and _ANY_VALUE not in record.refused,
                 unknown_message=list(record.refused.values())[-1],
             )
             for record, age in self._records_with_refusals()
@@ -233,7 +246,9 @@ class SharedLogins(LocalLogins):
             try:
                 stored = self._bucket.get(attempt.key) if has_worked else self._get(attempt)
                 last = _parse(stored) or attempt
-                if last.blocks(login.password) or (_ANY_VALUE in last.refused and not has_worked):
+                if login.is_admin:
+                    last = last.without_checksums()
+                if self._is_blocked(last, login, has_worked=has_worked):
                     login.password.was_refused = True
                     raise _blocked_error(last, login)
                 replaces = stored.version if stored else None
@@ -254,27 +269,49 @@ class SharedLogins(LocalLogins):
                 raise Unreachable(f"user {login.user}", "another machine's login has no answer yet", "try again")
             self._clock.sleep(_POLL_SECONDS)
 
-    def _share_refusal(self, attempt: _SharedLogin, password: Secret, unknown_message: str) -> None:
-        value_id = attempt.value_id(password)
+    def _is_blocked(self, last: _SharedLogin, login: Login, *, has_worked: bool) -> bool:
+        """Return whether the record forbids a login that this machine's breaker has allowed."""
+        if not login.is_admin or login.password.version:
+            return last.blocks(login) or (_ANY_VALUE in last.refused and not has_worked)
+        # Only the machine that was refused knows the value, so it alone can tell that its source has another by now.
+        is_own_refusal = self._note(last, _ANY_VALUE) == _Result.REFUSED
+        if is_own_refusal and not last.refused:
+            self._set_note(last, _ANY_VALUE, "")
+        return bool(last.refused) and not is_own_refusal
+
+    def _convert_checksums(self, attempt: _SharedLogin) -> None:
+        """Take the checksums out of all records of an admin. No record has a role, so this needs the admin's login."""
+        admin = (attempt.cluster, attempt.user)
+        if admin in self._converted_admins:
+            return
+        self._converted_admins.add(admin)
+        with suppress(BucketFailed, Unreachable):  # the next process converts them
+            for record, _ in self._records_with_refusals():
+                if (record.cluster, record.user) == admin and record != record.without_checksums():
+                    self._update(record, _SharedLogin.without_checksums)
+
+    def _share_refusal(self, attempt: _SharedLogin, login: Login, unknown_message: str) -> None:
+        value_id = attempt.value_id(login)
 
         def add(last: _SharedLogin) -> _SharedLogin:
             return replace(attempt, result=_Result.REFUSED, refused={**last.refused, value_id: unknown_message})
 
         with self._bucket.optional(LOCKOUT_RISK):
             self._update(attempt, add)
-            _logger.warning(
-                "this password from %s is now blocked for the team; `login status` lists it", attempt.source
-            )
+            if not login.expects_refusal:
+                which = "every" if value_id == _ANY_VALUE else "this"
+                says = "%s password from %s is now blocked for the team; `login status` lists it"
+                _logger.warning(says, which, attempt.source)
             self._set_note(attempt, value_id, _Result.REFUSED)
 
-    def _was_reset(self, attempt: _SharedLogin, password: Secret) -> bool:
+    def _was_reset(self, attempt: _SharedLogin, login: Login) -> bool:
         """Return whether this machine has shared the refusal of a password, and the bucket no longer has it."""
-        if self._note(attempt, attempt.value_id(password)) != _Result.REFUSED:
+        if self._note(attempt, attempt.value_id(login)) != _Result.REFUSED:
             return False
         last = None
         with self._bucket.optional(_NOT_SHARED):
             last = _parse(self._bucket.get(attempt.key))
-        return last is not None and not last.blocks(password) and _ANY_VALUE not in last.refused
+        return last is not None and not last.blocks(login) and _ANY_VALUE not in last.refused
 
     def _update(self, record: _SharedLogin, change: Callable[[_SharedLogin], _SharedLogin]) -> None:
         """Replace the record in the bucket with what `change` makes of it."""
@@ -305,10 +342,13 @@ class SharedLogins(LocalLogins):
 
 
 def _blocked_error(record: _SharedLogin, login: Login) -> SourceBlocked:
-    if message := record.refused.get(record.value_id(login.password)):
+    if message := record.refused.get(record.value_id(login)):
         return SourceBlocked(*unknown_refusal(login.user, message), unknown_message=message)
     why = f"the password from {record.source} was refused in an earlier run; hsmctl will not retry it"
     fix = "unless another cluster reads that source, store the current password there; if it is there already, run "
+    if record.value_id(login) == _ANY_VALUE:
+        why = f"a password from {record.source} was refused in an earlier run, and this may be the same one"
+        fix = "make sure that every machine has the current password there, then run "
     return SourceBlocked(f"user {login.user}", why, fix + reset_command(record.user))
 
 

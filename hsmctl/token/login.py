@@ -14,10 +14,14 @@ from hsmctl.base.secret import Secret
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """A crypto user and its password. CloudHSM's PKCS#11 PIN is `user:password`."""
+    """A user and its password. CloudHSM's PKCS#11 PIN is `user:password`."""
 
     user: str
     password: Secret
+    is_admin: bool = False
+    """Nothing that is derived from an admin's password leaves this machine."""
+    expects_refusal: bool = False
+    """Whether it only tests that a new password is not set yet. A refusal is then recorded without a warning."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

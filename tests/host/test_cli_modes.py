@@ -91,6 +91,7 @@ class Host:
 
     @contextmanager
     def gate(self, _replica, login, _deadline):
+        assert login.is_admin == (login.user == "admin")
         try:
             yield
         except PinRefused:
@@ -561,3 +562,28 @@ def test_a_listing_is_repeated_only_if_the_page_may_be_the_cause(broken, printed
         session.keys()
     assert len(page_sizes(broken)) == tries
     assert broken.refused == []
+
+
+def fail_after_login(host, message):
+    host.failure = lambda words: envelope(message, 1) if {"key", "mtls"} & set(words) else None
+
+
+@pytest.mark.parametrize(("login", "role"), [(ALICE, Role.CRYPTO_USER), (ADMIN, Role.ADMIN)])
+@pytest.mark.parametrize("message", ["You must be logged in", "Error 4711", "Incorrect authentication credentials"])
+def test_a_password_that_one_hsm_refuses_is_noticed_in_any_words(host, login, role, message):
+    fail_after_login(host, message)
+    with pytest.raises(PinRefused) as refusal, host.console() as console, console.login(login, role) as session:
+        session.check_logged_in(role)
+    assert host.refused == [login.user]
+    assert bool(refusal.value.unknown_message) == (message == "Error 4711")
+
+
+@pytest.mark.parametrize(
+    ("model", "message"),
+    [("LS2", "Response Code: 187"), ("LS2", "User type should be CO or CU"), ("NITROX-III", "Error 4711")],
+)
+def test_a_failure_that_has_another_explanation_says_nothing_about_the_password(host, model, message):
+    host.model = model
+    fail_after_login(host, message)
+    with host.console() as console, console.login(ADMIN, Role.ADMIN) as session:
+        assert not session.check_logged_in(Role.ADMIN)

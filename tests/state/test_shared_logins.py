@@ -22,6 +22,7 @@ SECRET = Source(SourceKind.SECRETS_MANAGER, ("hsm/ops",))
 
 class Team(TeamWorld):
     context = SHARED
+    is_admin = False
 
     def gate(self, machine, password, source=FILE, version=""):
         connection = self.hsmctl(self.context, folder=self.folder / machine)
@@ -29,7 +30,9 @@ class Team(TeamWorld):
         secret.source = source
         secret.version = version
         gate = login_gate(connection, connection.breaker)
-        return gate(Replica(name="app1", cluster_id=CLUSTER), Login("ops", secret), self.clock.monotonic() + 10)
+        return gate(
+            Replica(name="app1", cluster_id=CLUSTER), Login("ops", secret, self.is_admin), self.clock.monotonic() + 10
+        )
 
     def log_in(self, machine, password="stale", *source):
         try:
@@ -218,3 +221,61 @@ def test_a_slow_moment_of_the_bucket_costs_no_second_login(team):
 
     team.bucket.before_put = time_out
     assert [team.log_in("a"), team.log_in("b")] == ["refused", "blocked"]
+
+
+def refused_values(team):
+    return [value for body, *_ in team.bucket.objects.values() for value in json.loads(body)["refused"]]
+
+
+def test_an_admins_refusal_blocks_the_whole_source_and_reveals_nothing(team):
+    team.is_admin = True
+    assert team.log_in("laptop", "current") == "accepted"
+    assert team.log_in("a") == "refused"
+    assert refused_values(team) == [""]
+    assert [team.log_in(machine) for machine in ("a", "laptop", "new")] == ["blocked"] * 3
+    team.run("login", "reset", "ops")
+    assert team.log_in("laptop", "current") == "accepted"
+
+
+def test_only_the_machine_that_was_refused_tries_an_admins_corrected_password(team):
+    team.is_admin = True
+    team.log_in("a")
+    assert team.log_in("a", "current") == "accepted"
+    assert team.log_in("b") == "blocked"
+    assert "file:/run/pin" in team.run("login", "status").out
+    team.run("login", "reset", "ops")
+    team.log_in("a", "current")
+    assert [team.log_in(machine, "replaced") for machine in "ba"] == ["refused", "blocked"]
+
+
+def test_an_admins_password_in_aws_is_known_by_its_version(team):
+    team.is_admin = True
+    assert [team.log_in(machine, "stale", SECRET, "123") for machine in "ab"] == ["refused", "blocked"]
+    assert team.log_in("b", "current", SECRET, "124") == "accepted"
+
+
+def test_the_checksums_of_an_admin_become_refusals_of_their_sources(team):
+    team.log_in("earlier release")
+    team.is_admin = True
+    assert team.log_in("a", "current", SECRET, "v1") == "accepted"
+    assert refused_values(team) == [""]
+    assert team.log_in("b") == "blocked"
+
+
+@pytest.mark.parametrize("option", [(), ("--sink", "file:pin")])
+def test_runners_that_make_sure_of_a_user_share_one_refusal(team, option, monkeypatch):
+    monkeypatch.chdir(team.folder)
+    (team.folder / "pin").touch(0o600)
+    (team.folder / "pin").write_text("stale password")
+    (team.folder / "link").symlink_to(team.folder)
+    source = Source(SourceKind.FILE, (str(team.folder / "link" / "pin"),))
+    context = SHARED if option else replace(SHARED, passwords={"ops": source})
+    hsms = team.consoles.cluster
+    hsms.each(lambda users: users.update(ops=users["crypto_user"]))
+    for runner in "abc":
+        connection = team.hsmctl(context, folder=team.folder / runner)
+        hsms.gate = login_gate(connection, connection.breaker)
+        words = ("user", "create", "ops", "--role", "crypto-user", "--if-missing", *option)
+        assert "was refused" in hsmctl(team, *words, context=context, folder=team.folder / runner).err
+    assert hsms.attempts == ["ops"]
+    assert option or team.log_in("check", "stale password", source) == "blocked"

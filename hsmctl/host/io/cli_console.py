@@ -324,6 +324,7 @@ class CliConsole:
             checks_user: Whether to consult `user list` first. Only `doctor` turns this off, if it has found that `user
                 list` cannot be read.
         """
+        login = replace(login, is_admin=role is Role.ADMIN)
         if checks_user:
             self._check_user(login, role, factor)
         entry = self._configuration.entry_for(self._cluster_id)
@@ -351,7 +352,7 @@ class CliConsole:
     def join(self, session: CliSession, login: Login, role: Role, factor: SigningKey | None = None) -> None:
         """Log a session of another cluster in to this one too, as replication needs; raises the errors of `login`."""
         self._check_user(login, role, factor)
-        self._log_in(session, login, self.host, role, factor, joining=True)
+        self._log_in(session, replace(login, is_admin=role is Role.ADMIN), self.host, role, factor, joining=True)
 
     @contextmanager
     def without_availability_check(self) -> Iterator[CliConsole]:
@@ -506,7 +507,7 @@ def _refusal_error(user: str, error: HsmctlError) -> PinRefused:
     if WRONG_PASSWORD.search(error.why):
         fix = "check whether it is locked: " + Command("user list", cluster=SAME_CLUSTER)
         return PinRefused(f"user {user}", f"{error.why}; attempts left: unknown", fix)
-    if isinstance(error, PartlyRefused) or _NOT_LOGGED_IN in error.why:
+    if (isinstance(error, PartlyRefused) and not error.unknown_message) or _NOT_LOGGED_IN in error.why:
         why = "an HSM rejected the login; the password may differ between HSMs"
         fix = "find out which password is the current one; see hsmctl help troubleshooting"
         return PinRefused(f"user {user}", why, fix)

@@ -30,7 +30,7 @@ from hsmctl.host.io.cli_channel import CliChannel
 from hsmctl.host.io.cli_prompt import PASSWORD, PUBLIC_KEY, SIGNED_TOKEN, Reply
 from hsmctl.host.io.cli_single import login_test_line
 from hsmctl.host.io.host_files import HostFiles
-from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, find_known_messages
+from hsmctl.host.rules.cli_messages import ALREADY_IN_HSM, WRONG_PASSWORD, find_known_messages
 from hsmctl.host.rules.cli_session_commands import (
     PartlyRefused,
     attribute_line,
@@ -95,7 +95,8 @@ class CliSession:
     def check_logged_in(self, role: Role) -> bool:
         """Raise PartlyRefused if one of the HSMs has refused the login, which can succeed all the same.
 
-        A command then fails with "must be logged in". Returns false if it fails otherwise, which proves nothing.
+        A command then fails, in words that AWS does not document. So any failure without a known cause counts. Returns
+        false after another failure, which proves nothing.
         """
         if not self._channel.is_interactive:  # such a command has tested the login
             return True
@@ -104,10 +105,14 @@ class CliSession:
             self._channel.ask(line)
         except HsmctlError as error:
             is_about_role = role is Role.ADMIN and "crypto user" in error.why
-            if is_about_role or "must be logged in" not in error.why:
-                return False
-            why = "the password differs on at least one HSM"
-            raise PartlyRefused("login", why, Command("user list", cluster=SAME_CLUSTER)) from error
+            if not is_about_role and "must be logged in" in error.why:
+                why = "the password differs on at least one HSM"
+                raise PartlyRefused("login", why, Command("user list", cluster=SAME_CLUSTER)) from error
+            may_be_forbidden = role is Role.ADMIN and line.startswith("key ")
+            is_unexplained = isinstance(error, DeviceError) and not find_known_messages(error.why)
+            if WRONG_PASSWORD.search(error.why) or (is_unexplained and not may_be_forbidden):
+                raise PartlyRefused("login", error.why, unknown_message=error.why) from error
+            return False
         return True
 
     def create_user(self, name: str, role: Role, password: Secret, approval: Approval | None = None) -> None:

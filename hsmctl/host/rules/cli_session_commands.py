@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from hsmctl.base.errors import Conflict, Denied
+from hsmctl.base.errors import Conflict, PinError
 from hsmctl.base.settings.hints import config_unset
 from hsmctl.host.rules.cli_word import cli_word
 
@@ -31,8 +31,8 @@ class NoSession(Conflict):
     """A command needs the interactive mode of cloudhsm-cli, and the host has none. Nothing was sent."""
 
 
-class PartlyRefused(Denied):
-    """A login has succeeded, but one of the HSMs has refused it."""
+class PartlyRefused(PinError):
+    """A login has succeeded, but one of the HSMs has refused it, or may have."""
 
 
 def login_line(user: str, role: str, cluster_id: str = "", *, mfa_file: str = "") -> str:

@@ -52,7 +52,7 @@ class PasswordStorage(Protocol):
         ...
 
     def read(self) -> Secret | None:
-        """Return the stored secret, or None if the place is empty."""
+        """Return the stored secret with its `source`, by which a team knows its refusal; None if the place is empty."""
         ...
 
     def pending(self) -> PasswordStorage:
@@ -152,7 +152,10 @@ class PasswordFile:
         with file_errors(self._path, "read"):
             if not self._path.exists() or self._is_empty():
                 return None
-        return read_secret(Source(SourceKind.FILE, (str(self._path),)), _refuse_prompt)
+        source = Source(SourceKind.FILE, (str(self._path),))
+        password = read_secret(source, _refuse_prompt)
+        password.source = source
+        return password
 
     def pending(self) -> PasswordFile:
         """Return the file beside this one that holds the next password."""
@@ -281,7 +284,10 @@ class PasswordKeyring:
 
     def read(self) -> Secret | None:
         """Return the stored secret; None if there is no entry."""
-        return keyring_password(self._service, self._user)
+        password = keyring_password(self._service, self._user)
+        if password is not None:
+            password.source = Source(SourceKind.KEYRING, (self._service, self._user))
+        return password
 
 
 def _refuse_prompt() -> Secret:
