@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from hsmctl.change.operations import Playbook
 from hsmctl.connection import Service
-from hsmctl.key.changing.change import KeyChange
+from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.delete import KeyDeletion
 from hsmctl.key.changing.rotate import KeyRotation
 from hsmctl.key.changing.share import KeyShare
 from hsmctl.key.changing.trust import KeyTrust
@@ -20,7 +21,8 @@ class KeyPlaybook(Service):
         """Return the runners and readers of all services that make key plans."""
         use = self.use
         services = (
-            use(KeyChange),
+            use(AttributeSteps),
+            use(KeyDeletion),
             use(KeyCopy),
             use(ReplicationCheck),
             use(KeyReplication),

@@ -12,7 +12,9 @@ from hsmctl.base.errors import Conflict, Interrupted, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.changing.change import ChangeScope, KeyChange
+from hsmctl.key.changing.delete import KeyDeletion
+from hsmctl.key.changing.planning import ChangeScope
+from hsmctl.key.changing.set_rename import KeyAttributes
 from hsmctl.key.rules.key_age import KeyOrigin
 from hsmctl.key.rules.kms_keys import check_no_backing_key
 from hsmctl.key.rules.restorable import backup_warnings
@@ -48,11 +50,11 @@ class KeyWorld(World):
             self.scope = replace(self.scope, replicas=(Replica(name="alpha"),), cluster_id=None)
 
     def plan_delete(self, *keys):
-        changes = self.connection.use(KeyChange)
+        changes = self.connection.use(KeyDeletion)
         return changes.plan_delete(self.scope, lambda _: keys, waiver_reason="a test", seconds=5)
 
     def plan_set(self, key, **wanted):
-        return self.connection.use(KeyChange).plan_set(self.scope, lambda _: [key], wanted, seconds=5)
+        return self.connection.use(KeyAttributes).plan_set(self.scope, lambda _: [key], wanted, seconds=5)
 
     def remember(self, *findings):
         keep(self, Observation(at=NOW, scope=Scope(), findings=findings))
@@ -263,5 +265,5 @@ def test_a_deletion_that_was_interrupted_after_the_key_was_gone_is_recorded_on_r
     (step,) = world.plan_delete(DATA).steps
     for hsm_id in HSMS:
         world.tokens.held[hsm_id] = []
-    world.connection.use(KeyChange).runners[step.action].look(step, {"cluster_id": CLUSTER})
+    world.connection.use(KeyDeletion).runners[step.action].look(step, {"cluster_id": CLUSTER})
     assert "key-deleted" in [record["kind"] for record in world.journal.written]

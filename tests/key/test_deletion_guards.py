@@ -17,7 +17,8 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.storage import Hold
-from hsmctl.key.changing.change import ChangeScope, KeyChange
+from hsmctl.key.changing.delete import KeyDeletion
+from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import replacement_spec
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.token.login import Login
@@ -131,7 +132,7 @@ def test_a_hold_that_is_set_after_the_plan_stops_the_deletion(tmp_path):
     connection = world.hsmctl(folder=tmp_path)
     replicas = lab_replicas(connection.account.cluster_or_only(None))
     scope = ChangeScope(replicas=replicas, cluster_id=CLUSTER, account=ACCOUNT, region=REGION)
-    plan = connection.use(KeyChange).plan_delete(scope, lambda keys: keys[:1], waiver_reason="a test", seconds=5)
+    plan = connection.use(KeyDeletion).plan_delete(scope, lambda keys: keys[:1], waiver_reason="a test", seconds=5)
     assert plan.unmet == ()
     world.estate.held[CLUSTER] = Hold(cluster_id=CLUSTER, reason="the only copy", set_at=NOW, set_by="ops")
     with pytest.raises(Conflict, match="on hold"):

@@ -19,8 +19,10 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.changing.change import ChangeScope, KeyChange
+from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import KeyRotation
+from hsmctl.key.changing.set_rename import KeyAttributes
 from hsmctl.key.finding.sync_problems import KeyProblems
 from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.state.remember import remember_deletion, store
@@ -281,11 +283,11 @@ def test_a_label_gets_a_tick_only_if_every_hsm_was_asked(unchecked, connected, s
 
 
 def test_a_renaming_asks_again_when_it_runs(unchecked):
-    changes = unchecked.hsmctl(unchecked.context).use(KeyChange)
+    changes = unchecked.hsmctl(unchecked.context).use(KeyAttributes)
     (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps
     unchecked.hide()
     with pytest.raises(Conflict, match="in use by a missing key"):
-        list(changes.runners[step.action].run(step, {"cluster_id": CLUSTER}))
+        list(changes.use(AttributeSteps).runners[step.action].run(step, {"cluster_id": CLUSTER}))
 
 
 @pytest.mark.parametrize("is_listed", [True, False])
@@ -390,9 +392,9 @@ def test_a_label_that_a_key_has_on_only_some_hsms_is_not_free(unchecked):
 
 
 def test_a_renaming_stops_if_an_unrelated_key_has_got_the_label(unchecked):
-    changes = unchecked.hsmctl(unchecked.context).use(KeyChange)
+    changes = unchecked.hsmctl(unchecked.context).use(KeyAttributes)
     (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps
     unchecked.hide()
     unchecked.consoles.cluster.keys = tuple(replace(key, coverage="full") for key in unchecked.consoles.cluster.keys)
     with pytest.raises(Conflict, match="label gone is already in use"):
-        list(changes.runners[step.action].run(step, {"cluster_id": CLUSTER}))
+        list(changes.use(AttributeSteps).runners[step.action].run(step, {"cluster_id": CLUSTER}))

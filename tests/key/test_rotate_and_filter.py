@@ -11,7 +11,7 @@ from support.world import CLUSTER, HSMS, World, aes
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.changing.change import ChangeScope
+from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import KeyRotation
 from hsmctl.token.rules.key_name import KeyName
 

@@ -1,7 +1,6 @@
 """Changes the attributes of a cluster's keys with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
 
-`KeyChange` calls `add_references` while it plans a change, and `set` when a step runs. A plan has one step for each
-key.
+`AttributeSteps` calls `add_references` while it plans a change, and `set` when a step runs.
 
 A key is found by its identity (class, id and label), and changed by its key reference, which is the same on every HSM.
 A change is complete when cloudhsm-cli reports the new value without differences between HSMs. If the key has a quorum,

@@ -32,7 +32,10 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.precondition import BY_HAND
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
-from hsmctl.key.changing.change import ChangeScope, KeyChange, certificates_named_like, change_uses, check_can_rename_to
+from hsmctl.key.changing.attribute_step import AttributeSteps, change_uses
+from hsmctl.key.changing.disable_enable import KeyDisabling
+from hsmctl.key.changing.planning import ChangePlanning, ChangeScope, certificates_named_like
+from hsmctl.key.changing.set_rename import KeyAttributes, check_can_rename_to
 from hsmctl.key.creating.excess_rights import restrict_to_spec
 from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.labels import LabelChecks, warn_of_unchecked
@@ -198,7 +201,7 @@ class KeyRotation(Service):
             )
             if access.wanted.has_quorum:
                 warning += " --bundle approve.json"
-            plan = self.use(KeyChange).make_plan("", scope, replica, steps, preconditions, (warning,))
+            plan = self.use(ChangePlanning).make_plan("", scope, replica, steps, preconditions, (warning,))
         title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
         return replace(
             plan, title=title, warnings=(*access.warnings, *_trust_warnings(old_key, old_label, label), *plan.warnings)
@@ -326,14 +329,14 @@ class KeyRotation(Service):
             return [key for key in retired if retired[key] == label and key in keys]
 
         names = [KeyName.parse(uri_of(key.identity)) for key in retired]
-        plan = self.use(KeyChange).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
+        plan = self.use(KeyAttributes).plan_set(replace(scope, names=names), choose, {"label": label}, seconds=seconds)
         return _without_commands_to_type(plan)
 
     def _plan_disabling(self, scope: ChangeScope, old: Key, seconds: float) -> Plan:
         def choose(keys: Sequence[Key]) -> list[Key]:
             return [old] if old in keys else []
 
-        return _without_commands_to_type(self.use(KeyChange).plan_disable(scope, choose, seconds=seconds))
+        return _without_commands_to_type(self.use(KeyDisabling).plan_disable(scope, choose, seconds=seconds))
 
     def _read_access(self, replica: Replica, old: Key, added_label: str, seconds: float) -> _Access:
         """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
@@ -400,7 +403,7 @@ class KeyRotation(Service):
             impact=Impact.THROUGH_CLI,
             to_finish=finish_by_sync_check,
         )
-        changing = replace(self.use(KeyChange).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
+        changing = replace(self.use(AttributeSteps).runners[KeyAction.CHANGE_KEY], before=self._check_claim)
         return {
             KeyAction.MAKE_KEY: making,
             KeyAction.MAKE_QUORUM_KEY: replace(making, impact=Impact.THROUGH_CLI, to_finish=None),
@@ -497,8 +500,7 @@ class KeyRotation(Service):
                 bundle=bundle,
                 allow_duplicate=True,  # the old key still has the label
             )
-        changes = self.use(KeyChange)
-        plan = changes.plan_set(
+        plan = self.use(KeyAttributes).plan_set(
             scope,
             lambda keys: [key for key in keys if key.identity == identity],
             attributes_of_inputs(step.inputs),
@@ -506,7 +508,7 @@ class KeyRotation(Service):
         )
         check_preconditions(plan)
         warn_of_unchecked(plan.preconditions)
-        yield from changes.runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
+        yield from self.use(AttributeSteps).runners[KeyAction.CHANGE_KEY].run(plan.steps[0], results)
         return self._rename_results(step)
 
     def _check_still_free(self, step: Step, replica: Replica, token: Token) -> None:

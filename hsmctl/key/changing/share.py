@@ -27,7 +27,7 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, Role, find
 from hsmctl.host.session_check import key_change_obstacles
-from hsmctl.key.changing.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.changing.planning import ChangePlanning, ChangeScope, ChooseKeys
 from hsmctl.key.creating.shared_labels import LabelClashes, SharedLabels
 from hsmctl.key.finding.cli_reports import (
     ClusterKeys,
@@ -79,11 +79,11 @@ class KeyShare(Service):
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
             raise UsageError(f"cannot {wanted.verb} keys", why, Command("token list", cluster=SAME_CLUSTER))
-        replica, token, _, selected = self.use(KeyChange).select_keys(scope, choose, seconds)
+        replica, token, _, selected = self.use(ChangePlanning).select_keys(scope, choose, seconds)
         owner = self.connection.logins.get(replica).user.lower()
         shareable = [key for key in selected if key.identity.object_class is not ObjectClass.PUBLIC]
         if not shareable:
-            for failure in self.use(KeyChange).owner_checks(replica, selected, seconds):
+            for failure in self.use(ChangePlanning).owner_checks(replica, selected, seconds):
                 failure.check()
             why = "every crypto user can use every public key"
             raise Conflict(
@@ -112,7 +112,7 @@ class KeyShare(Service):
         else:
             what = pluralize(len(shareable), "key")
         title = f"{wanted.verb} {what} with {', '.join(wanted.users)}"
-        plan = self.use(KeyChange).make_plan(
+        plan = self.use(ChangePlanning).make_plan(
             title, scope, replica, steps, (*preconditions, *clashes.failures, *host_obstacles), clashes.warnings
         )
         is_redundant = all(is_as_wanted(key, user, shared=wanted.shared) for user in wanted.users for key in reports)

@@ -29,7 +29,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.host.session_check import change_obstacles
 from hsmctl.key.admin_login.admins import Admins
-from hsmctl.key.changing.change import ChangeScope, ChooseKeys, KeyChange
+from hsmctl.key.changing.planning import ChangePlanning, ChangeScope, ChooseKeys
 from hsmctl.key.finding.cli_reports import ClusterKeys, report_by_reference
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
@@ -85,7 +85,7 @@ class KeyTrust(Service):
             choose: Selects the key from the objects found on the token. Only its first result is changed.
             access: The cluster, the client host and the admin who logs in.
         """
-        changes = self.use(KeyChange)
+        changes = self.use(ChangePlanning)
         replica, token, _keys, (key, *_) = changes.select_keys(scope, choose, seconds)
         (report,) = self.use(ClusterKeys).reports(replica, [key], seconds)
         if report is None:

@@ -1,0 +1,242 @@
+"""The step that sets attributes of one object, for `key disable`, `enable`, `set`, `rename` and `rotate`.
+
+PKCS#11 cannot change the attributes of a cluster's keys, so cloudhsm-cli does that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import Grade
+from hsmctl.base.polling import Wait
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import REPEAT, Impact, finish_by_sync_check
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
+from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.connection import Service
+from hsmctl.key.changing.cli_attributes import ClusterAttributes
+from hsmctl.key.changing.planning import (
+    ChangePlanning,
+    ChangeScope,
+    find_same_object,
+    is_certificate,
+)
+from hsmctl.key.cloudhsm_limits import CloudHsmLimits
+from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.finding.public_keys import with_pair_hint
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import (
+    ChangeInputs,
+    KeyAction,
+    allows_duplicate,
+    attributes_of_inputs,
+    identity_after,
+    key_inputs,
+    key_of_inputs,
+    rename_record,
+)
+from hsmctl.key.rules.labels import label_conflicts
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
+from hsmctl.token.rules.cloudhsm import CloudHsmToken
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.replica import Replica
+
+_IRREVERSIBLE_VALUES = {
+    **dict.fromkeys(("sensitive", "wrap_with_trusted"), True),
+    **dict.fromkeys(("extractable", "copyable", "modifiable"), False),
+}
+"""The attribute values that PKCS#11 does not allow to be changed back."""
+
+
+class AttributeSteps(Service):
+    """Joins such steps to a plan, and runs them."""
+
+    def check_changeable(self, scope: ChangeScope) -> None:
+        """Raise UsageError for a CloudHSM token without a cluster setting, which cloudhsm-cli needs."""
+        self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsmToken.change_limit)
+
+    def plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str) -> Plan:
+        """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli.
+
+        On a cluster, each step for a key gets the `reference`, cloudhsm-cli's number for that key. The preconditions
+        then say whether cloudhsm-cli works and may change the keys, given their owners and quorums. Certificates get no
+        reference, so they are changed over PKCS#11 there too. For any other token, the only precondition always holds,
+        and just shows how the change is made.
+        """
+        if replica.cluster_id:
+            certificate_steps = tuple(step for step in steps if is_certificate(key_of_inputs(step.inputs)))
+            key_steps = tuple(step for step in steps if step not in certificate_steps)
+            preconditions: tuple[Precondition, ...] = ()
+            if key_steps:
+                key_steps, preconditions = self.use(ClusterAttributes).add_references(replica, key_steps, scope.bundle)
+            return self.use(ChangePlanning).make_plan(
+                title, scope, replica, (*key_steps, *certificate_steps), preconditions, warnings
+            )
+        what = f"{replica.name} can change attributes over PKCS#11"
+        can_change = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
+        return self.use(ChangePlanning).make_plan(title, scope, replica, steps, (can_change,), warnings)
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of the step."""
+        return {
+            KeyAction.CHANGE_KEY: Runner(
+                run=self._change,
+                look=self._results_if_changed,
+                uses=change_uses,
+                impact=_change_impact,
+                to_finish=_finish_change,
+                checks=self._check_change_again,
+            ),
+        }
+
+    def _check_change_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
+        """Check the owners, copies and quorums of a cluster's keys again, and that disabling leaves a key no use."""
+        disabling = [step for step in steps if ChangeInputs.of(step.inputs).why == "disable"]
+        if disabling:
+            self._check_no_new_uses(disabling, operation.found)
+        cli_steps = tuple(step for step in steps if ChangeInputs.of(step.inputs).reference is not None)
+        if not cli_steps:
+            return ()
+        replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
+        bundle = ChangeInputs.of(cli_steps[0].inputs).bundle or ""
+        _steps, checks = self.use(ClusterAttributes).add_references(replica, cli_steps, bundle)
+        if not replica.is_cli_only:
+            checks += tuple(self._certificate_conflicts(cli_steps, operation.found))
+        return checks
+
+    def _certificate_conflicts(self, steps: Sequence[Step], results: StepResults) -> Iterator[Precondition]:
+        """Refuse a new label that an unrelated certificate has, which the step cannot see through cloudhsm-cli."""
+        for step in steps:
+            wanted = attributes_of_inputs(step.inputs)
+            if "label" not in wanted or allows_duplicate(step):
+                continue
+            key = key_of_inputs(step.inputs)
+            identity = identity_after(key.identity, wanted)
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                holders = KeySearch.for_token(token).find_labels([identity.label])
+                certificates = [with_pair_hint(token, holder) for holder in holders if is_certificate(holder)]
+                if certificates and (present := find_same_object(token, key)):
+                    renamed = replace(with_pair_hint(token, present), identity=identity)
+                    yield from label_conflicts([renamed], certificates, replica.name)
+
+    def _check_no_new_uses(self, steps: Sequence[Step], results: StepResults) -> None:
+        """Refuse to disable a key that has gained a use, which the step would neither remove nor record."""
+        planned_uses = {}
+        for step in steps:
+            key = key_of_inputs(step.inputs)
+            planned_uses[key.identity, key.material] = ChangeInputs.of(step.inputs).uses
+        with self.use(PlannedTokens).open_step_token(steps[0], results) as (_, token):
+            keys = KeySearch.for_token(token).find_again([key_of_inputs(step.inputs) for step in steps])
+        namesakes = Counter((key.identity, key.material) for key in keys)
+        for key in keys:
+            new_uses = key.attributes.intersection(USES).difference(planned_uses[key.identity, key.material])
+            if new_uses and namesakes[key.identity, key.material] == 1:
+                why = f"since the plan was made, it has gained: {', '.join(sorted(new_uses))}"
+                raise Conflict(f"{key.identity} was not disabled", why, PLAN_AGAIN)
+
+    def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run a step that sets attributes of one object.
+
+        The step has a `reference`, cloudhsm-cli's number for the key, if it changes a key of a cluster; cloudhsm-cli
+        then makes the change. Certificates and the keys of other tokens are changed over PKCS#11. The journal is
+        written first in both cases, so that the previous uses survive an interruption.
+        """
+        key = key_of_inputs(step.inputs)
+        wanted = attributes_of_inputs(step.inputs)
+        yield f"setting {', '.join(wanted)}"
+        change = ChangeInputs.of(step.inputs)
+        checks_label = "label" in wanted and not allows_duplicate(step)
+        if change.reference is not None:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+            self._record_change(step)
+            yield from self.use(ClusterAttributes).set(
+                replica, change.reference, key.identity, wanted, change.bundle or "", checks_label=checks_label
+            )
+        else:
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                if checks_label:
+                    self._check_label(replica, token, key, wanted)
+                self._record_change(step)
+                token.objects.change(key, wanted)
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    self.use(CertificateNotes).note_stored(replica, token)
+        return {}
+
+    def _check_label(self, replica: Replica, token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
+        """Raise Conflict if an unrelated object has got the new label since the plan was made."""
+        identity = identity_after(key.identity, wanted)
+        if holders := KeySearch.for_token(token).find_labels([identity.label]):
+            present = find_same_object(token, key) or key
+            others = [holder for holder in holders if holder != present]
+            if any(map(is_certificate, (present, *others))):
+                present, *others = (with_pair_hint(token, holder) for holder in (present, *others))
+            self.use(LabelChecks).check(replica, [replace(present, identity=identity)], others)
+
+    def _record_change(self, step: Step) -> None:
+        """Write to the journal that a key is disabled, enabled or renamed.
+
+        A later deletion or `enable` reads that. In the step's inputs, `why` is "disable", "enable" or empty, which
+        gives the record `key-disabled`, `key-enabled` or none. `uses` are the key's uses before the change, and `place`
+        is the token's cluster id, serial number or name; plans of earlier versions lack it.
+        """
+        key = key_of_inputs(step.inputs)
+        wanted = attributes_of_inputs(step.inputs)
+        change = ChangeInputs.of(step.inputs)
+        token_field = {} if change.place is None else {"place": change.place}
+        if change.reference:
+            token_field["reference"] = change.reference
+        if change.why:
+            timestamp = self.clock.now().isoformat()
+            uses = " ".join(change.uses)
+            self.journal.append(f"key-{change.why}d", {**key_inputs(key), **token_field, "at": timestamp, "uses": uses})
+        if identity_after(key.identity, wanted) != key.identity:
+            self.journal.append("key-renamed", {**rename_record(key, wanted), **token_field})
+
+    def _results_if_changed(self, step: Step, results: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether its change has happened: empty results if so, else None."""
+        wanted = attributes_of_inputs(step.inputs)
+        key = key_of_inputs(step.inputs)
+        if key.reference:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+            return {} if self.use(ClusterAttributes).is_set(replica, key.reference, wanted) else None
+        identity = identity_after(key.identity, wanted)
+        changed_key = self.use(ChangePlanning).find_same(
+            step, results, Key(identity=identity, key_type="", material=key.material)
+        )
+        flags = {name: value for name, value in wanted.items() if isinstance(value, bool)}
+        if changed_key and all((name in changed_key.attributes) is value for name, value in flags.items()):
+            return {}
+        return None
+
+
+def change_uses(step: Step, results: StepResults) -> Uses:
+    """Return the resources that an attribute change needs: its token, and its approval bundle file."""
+    uses = token_uses(step, results)
+    if bundle := ChangeInputs.of(step.inputs).bundle:
+        return replace(uses, files=(bundle,))
+    return uses
+
+
+def _change_impact(step: Step) -> Impact:
+    wanted = attributes_of_inputs(step.inputs)
+    impact = Impact.NONE
+    if ChangeInputs.of(step.inputs).reference is not None:
+        impact |= Impact.THROUGH_CLI
+    if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
+        impact |= Impact.FINAL
+    return impact
+
+
+def _finish_change(step: Step, plan: Plan) -> str:
+    """Return how a change is finished after an outage. Under a new name, the same command would not find the key."""
+    if attributes_of_inputs(step.inputs).keys().isdisjoint({"label", "id"}):
+        return REPEAT
+    return finish_by_sync_check(step, plan)

@@ -1,0 +1,392 @@
+"""Plans and runs `key delete`.
+
+A key that is named by its key-reference, and has no label that identifies it, is deleted with cloudhsm-cli.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from hsmctl.base.command import SAME_CLUSTER, Command, waive
+from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, after_change
+from hsmctl.base.polling import Wait
+from hsmctl.base.text_format import list_names, pluralize, printable
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.operations import Runner
+from hsmctl.change.rules.impact import Impact, finish_by_sync_check
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.connection import Service
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.changing.planning import (
+    ChangePlanning,
+    ChangeScope,
+    ChooseKeys,
+    certificates_named_like,
+    count_or_name,
+    find_same_object,
+    is_certificate,
+    unchanged_halves_warning,
+)
+from hsmctl.key.finding.cli_reports import ClusterKeys, is_same_key, report_by_reference
+from hsmctl.key.linter import KeyLinter
+from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.change_steps import (
+    DISABLE_INSTEAD,
+    DISABLING_RECORDS,
+    QUARANTINE,
+    Disabled,
+    KeyAction,
+    TokenInputs,
+    delete_step,
+    disabled_keys,
+    key_inputs,
+    key_of_inputs,
+    plan_names,
+)
+from hsmctl.key.rules.kms_keys import IMPORT_RECORD, import_warnings
+from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.restorable import backup_warnings
+from hsmctl.key.rules.share_checks import owner_checks
+from hsmctl.state.remember import remember_deletion
+from hsmctl.state.rules.observation import StoredFinding
+from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_name import unique_label
+from hsmctl.token.rules.key_pairs import other_halves
+from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
+from hsmctl.token.rules.replica import Replica
+from hsmctl.token.token_opener import permanent_identity
+
+_logger = logging.getLogger(__name__)
+LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
+_BY_REFERENCE = "by_reference"
+"""The input that marks a deletion with cloudhsm-cli."""
+
+
+class KeyDeletion(Service):
+    """Deletes keys and certificates."""
+
+    def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
+        """Plan to delete objects, with one step for each.
+
+        No other crypto user may own a key, and `_deletion_checks` must pass.
+
+        Warnings do not stop the plan. They say whether a backup has the keys, which KMS keys were imported from them,
+        which halves and certificates stay behind, and which users lose a shared key.
+
+        Raises Conflict if no key was chosen, or one is the only key that can unwrap.
+
+        Args:
+            waiver_reason: The operator's reason for deleting keys without that week; it may be empty.
+        """
+        replica, token, keys, selected = self.use(ChangePlanning).select_keys(
+            scope, choose, seconds, self._find_other_unwrapper
+        )
+        deletion_checks = list(self._deletion_checks(selected, keys, token.identity, waiver_reason))
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
+        sole_copies = self._sole_copies(scope, replica, selected, seconds)
+        steps = tuple(
+            delete_step(key, token, name_for(key), replica.name if key in sole_copies else "") for key in selected
+        )
+        cli_references = {name.reference for name in scope.names if name.twin or not name.uri.label}
+        steps = tuple(
+            replace(step, inputs={**step.inputs, _BY_REFERENCE: "yes"})
+            if step.inputs.get("reference") in cli_references
+            else step
+            for step in steps
+        )
+        reports = self.use(ChangePlanning).reports(replica, selected, seconds)
+        if reports and replica.is_implied:
+            steps = tuple(replace(step, inputs={**step.inputs, "through_host": "yes"}) for step in steps)
+        preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
+        preconditions += deletion_checks
+        summary = self.journal.summary()
+        warnings = (
+            *self._backup_warnings(scope, keys, selected),
+            *import_warnings(summary.records_of(IMPORT_RECORD), selected),
+            unchanged_halves_warning(
+                other_halves(selected, keys),
+                "not deleted",
+                lambda key: Command("key delete", uri_for(key), cluster=SAME_CLUSTER),
+            ),
+            _kept_certificates_warning(selected, keys, uri_for),
+            _shared_keys_warning(reports),
+        )
+        return self.use(ChangePlanning).make_plan(
+            f"delete {count_or_name(selected)}", scope, replica, steps, tuple(preconditions), warnings
+        )
+
+    @property
+    def runners(self) -> Mapping[str, Runner]:
+        """The runner of the step."""
+        return {
+            KeyAction.DELETE_KEY: Runner(
+                run=self._delete,
+                look=self._results_if_deleted,
+                uses=token_uses,
+                impact=_deletion_impact,
+                to_finish=finish_by_sync_check,
+                checks=self._check_deletion_again,
+            ),
+        }
+
+    def _deletion_checks(
+        self, selected: Sequence[Key], keys: Sequence[Key], token_identity: str, waiver_reason: str
+    ) -> Iterator[Precondition]:
+        """Check that a key which can unwrap remains, and that each private or secret key was disabled for a week.
+
+        Raises Conflict if the only key that can unwrap is still enabled. Once it is disabled, that can be overridden.
+        """
+        uri_for = exact_uris(keys)
+        name_for = plan_names(keys)
+        disabling_record = disabled_keys(self.journal.summary().records_of(*DISABLING_RECORDS), token_identity)
+        keeps_unwrapper = _count_unwrappers(keys) > _count_unwrappers(selected)
+        for key in selected:
+            disabled = disabling_record(key)
+            if not keeps_unwrapper:
+                yield from _last_unwrapper_checks(key, disabled)
+            disable_hint: str = DISABLE_INSTEAD
+            if len(selected) == 1:
+                disable_hint = Command(
+                    "key disable", unique_label(key, keys) or key.reference or uri_for(key), cluster=SAME_CLUSTER
+                )
+            yield self._quarantine_precondition(key, name_for(key), disabled, disable_hint, waiver_reason)
+
+    def _find_other_unwrapper(self, search: KeySearch) -> None:
+        """Extend a search that has found a key which can or could unwrap, to learn whether it is the only such key."""
+        records = self.journal.summary().records_of("key-disabled")
+        has_disabled_one = any("unwrap" in record["uses"].split() for record in records)
+        if has_disabled_one or any("unwrap" in key.attributes for key in search.keys):
+            search.find_one_more("unwrap")
+
+    def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
+        cli_steps = [step for step in steps if _BY_REFERENCE in step.inputs]
+        with self.use(PlannedTokens).open_step_token(steps[0], operation.found) as (replica, token):
+            search = KeySearch.for_token(token)
+            namesakes = search.find_again([key_of_inputs(step.inputs) for step in steps])
+            self._find_other_unwrapper(search)
+            token_identity = permanent_identity(replica, token)
+        library_keys = (key_of_inputs(step.inputs) for step in steps if _BY_REFERENCE not in step.inputs)
+        planned = {(key.identity, key.material) for key in library_keys}
+        selected = [key for key in namesakes if (key.identity, key.material) in planned]
+        if cli_steps:
+            cli_keys = [key_of_inputs(step.inputs) for step in cli_steps]
+            reports = zip(cli_keys, self.use(ClusterKeys).reports(replica, cli_keys, seconds_left()), strict=True)
+            selected += (replace(key, attributes=as_key(report).attributes) for key, report in reports if report)
+        return self._deletion_checks(selected, search.keys, token_identity, waiver_reason="")
+
+    def _sole_copies(self, scope: ChangeScope, replica: Replica, selected: Sequence[Key], seconds: float) -> set[Key]:
+        """Return the selected keys that no other replica of the scope has.
+
+        The step that deletes such a key names the replica, to show that it has the only copy. The result is empty if
+        that cannot be told: if another replica cannot be read, and for a cluster that is reached as one token.
+        """
+        others = [other for other in scope.replicas if other != replica]
+        if scope.cluster_id and not others:
+            return set()
+        unseen = {key.identity for key in selected}
+
+        def find_copies(_: Replica, token: Token) -> Sequence[Key]:
+            return KeySearch.for_token(token).find_identities(unseen)
+
+        for other in others:
+            try:
+                copies = self.connection.token_opener.read([other], seconds / 4, find_copies)
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                _logger.warning("could not check whether %s has a copy: %s", other.name, error)
+                return set()
+            unseen -= {key.identity for key in copies}
+            if not unseen:
+                break
+        return {key for key in selected if key.identity in unseen}
+
+    def _backup_warnings(self, scope: ChangeScope, keys: Sequence[Key], selected: Sequence[Key]) -> tuple[str, ...]:
+        """Return warnings that say whether a backup could restore the keys to delete.
+
+        The latest backup is compared with each key's *origin*: when this machine created, imported or first saw the
+        key. A `Doubt` means that those records cannot be read, so that every key's age is unknown.
+        """
+        if scope.cluster_id is None:
+            return ("hsmctl knows of no backup of this token",)
+        recorded = self.use(KeyLinter).origins(scope.replicas[0], [replica.name for replica in scope.replicas])
+        origins = {}
+        if not isinstance(recorded, Doubt):
+            # A record cannot be tied to one of several keys with the same name.
+            # `fingerprints_for_uris` has entries for the objects that class, id and label do not single out.
+            ambiguous = {identity for identity, _ in fingerprints_for_uris(keys)}
+            origins = {identity: origin for identity, origin in recorded.items() if identity not in ambiguous}
+        return tuple(backup_warnings(scope.backups, scope.retention_days, selected, origins))
+
+    def _quarantine_precondition(
+        self, key: Key, name: str, disabled: Disabled | None, disable: str, waiver_reason: str
+    ) -> Precondition:
+        """Check that a key has been disabled for a week.
+
+        An object without a secret value always passes. A private or secret key passes only if it has no uses now, and
+        the journal says that it was disabled at least `QUARANTINE` ago. Any other key fails, but the plan may go on if
+        `waiver_reason`, the value of --now, is given.
+
+        Args:
+            key: The key as the token lists it now.
+            name: What the plan calls it.
+            disabled: The journal's record of when it was disabled, if there is one.
+            disable: The advice that says how to disable it.
+            waiver_reason: The operator's reason for not waiting; it may be empty.
+        """
+        days = f"{QUARANTINE.days} days"
+        passed = Precondition(
+            what=f"{name} disabled for {days}", holds=True, group=f"disabled for {days}", key_label=str(key.identity)
+        )
+        if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.SECRET):
+            return replace(
+                passed, what=f"{key.identity.object_class} {name} has no secret value", group="no secret value"
+            )
+        why = "this machine has no record that it was disabled"
+        problem = f"{name} must be disabled for {days} first"
+        fix = waive("--now", "add") + ", or first: " + disable
+        still_disabled = not key.attributes & {*USES}
+        if still_disabled:
+            fix = "it has no uses left; delete it from the machine that disabled it, or " + waive("--now", "add")
+        if disabled:
+            since = f"since {disabled.at:%Y-%m-%d %H:%M} UTC"
+            if still_disabled and self.clock.now() - disabled.at >= QUARANTINE:
+                return replace(passed, why=since)
+            why = "it was enabled again"
+            if still_disabled:
+                why = f"disabled {since} only"
+                fix = f"wait until {disabled.at + QUARANTINE:%Y-%m-%d %H:%M} UTC, or " + waive("--now", "add")
+        return replace(
+            passed,
+            holds=False,
+            group=f"must be disabled for {days} first",
+            why=why,
+            problem=problem,
+            fix=fix,
+            waiver="--now",
+            waived=waiver_reason,
+        )
+
+    def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        key = key_of_inputs(step.inputs)
+        yield f"deleting {key.title}"
+        accepted = f"the token accepted the deletion of {key.title}"
+        if _BY_REFERENCE in step.inputs:
+            replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+            with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
+                if not is_same_key(report_by_reference(session, key.reference), key):
+                    why = f"since the plan was made, {key.reference} has been renamed or replaced"
+                    raise Conflict(f"cannot delete {key.title}", why, PLAN_AGAIN)
+                session.delete_key(key.reference)
+                with after_change(accepted):
+                    remains = bool(session.keys({"key-reference": key.reference})[0])
+        else:
+            with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
+                token.objects.destroy(key)
+                with after_change(accepted):
+                    remains = bool(find_same_object(token, key))
+                if key.identity.object_class is ObjectClass.CERTIFICATE:
+                    self.use(CertificateNotes).note_stored(replica, token, deleted=key)
+        if remains:
+            raise Conflict(
+                f"{key.title} was not deleted",
+                "the token accepted the deletion, but still lists it",
+                "see who owns it: " + Command("key list", cluster=SAME_CLUSTER, options={"--sharing": True}),
+            )
+        self._record_deletion(step, replica)
+        return {}
+
+    def _record_deletion(self, step: Step, replica: Replica) -> None:
+        """Write to the journal, and to the history of the replica's cluster, that the step's object is deleted."""
+        key = key_of_inputs(step.inputs)
+        self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
+
+        # Picks the stored findings of sync checks that are about this key, which are marked as deleted by hsmctl.
+        def is_deleted(finding: StoredFinding) -> bool:
+            if finding.key is None or finding.key.object_class not in ("", key.identity.object_class):
+                return False
+            if key.reference and finding.key.reference:
+                return finding.key.reference == key.reference
+            return finding.key.label == text(key.identity.label)
+
+        if cluster_id := replica.known_cluster_id:
+            remember_deletion(self.connection.history, cluster_id, self.clock.now(), is_deleted)
+
+    def _results_if_deleted(self, step: Step, results: StepResults) -> StepResults | None:
+        """Tell a resumed operation whether its deletion has happened: empty results if so, else None.
+
+        A deletion that has happened is recorded, because the interruption may have come before its record.
+        """
+        key = key_of_inputs(step.inputs)
+        replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
+        if _BY_REFERENCE in step.inputs:
+            remains = any(self.use(ClusterKeys).reports(replica, [key], seconds_left()))
+        else:
+            remains = bool(self.use(ChangePlanning).find_same(step, results, key))
+        if remains:
+            return None
+        self._record_deletion(step, replica)
+        return {}
+
+
+def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
+    """Return a warning about the users with whom keys that a plan deletes are shared."""
+    shared_keys = [report for report in reports if report and report.shared]
+    if not shared_keys:
+        return ""
+    users = sorted({user for report in shared_keys for user in report.shared})
+    return (
+        f"applications that log in as {printable(list_names(users))} lose {pluralize(len(shared_keys), 'shared key')}"
+    )
+
+
+def _kept_certificates_warning(selected: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
+    """Return a warning about the certificates of private keys that a plan deletes."""
+    certificates = [key for key in keys if is_certificate(key)]
+    of_deleted_keys = [certificate for key in selected for certificate in certificates_named_like(key, certificates)]
+    kept = [certificate for certificate in of_deleted_keys if certificate not in selected]
+    if not kept:
+        return ""
+    if len(kept) > 1:
+        return f"the certificates of {len(kept)} of these keys are not deleted"
+    delete = Command("key delete", uri(kept[0]), cluster=SAME_CLUSTER)
+    return f"the certificate {kept[0].identity} is not deleted; to delete it, run: " + delete
+
+
+def _deletion_impact(step: Step) -> Impact:
+    impact = Impact.FINAL | Impact.DELETES
+    if _BY_REFERENCE in step.inputs:
+        impact |= Impact.THROUGH_CLI
+    elif step.inputs.get("through_host"):
+        impact |= Impact.THROUGH_LIBRARY
+    return impact
+
+
+def _count_unwrappers(keys: Sequence[Key]) -> int:
+    return sum("unwrap" in key.attributes for key in keys)
+
+
+def _last_unwrapper_checks(key: Key, disabled: Disabled | None) -> Iterator[Precondition]:
+    """Refuse to delete a key that can or could unwrap, given that no other key can."""
+    fix = "first wrap those keys again with another key"
+    if "unwrap" in key.attributes:
+        why = "it is the only key here that can unwrap, so every key that it wrapped would be lost"
+        raise Conflict(f"{key.identity} cannot be deleted", why, fix)
+    if disabled and "unwrap" in disabled.uses:
+        yield Precondition(
+            what="another key can unwrap",
+            problem=f"{key.identity} could unwrap until it was disabled, and no other key here can",
+            holds=False,
+            why="every key that it wrapped would be lost",
+            fix=f"{fix}, or " + waive(LAST_UNWRAPPER_WAIVER, "add"),
+            waiver=LAST_UNWRAPPER_WAIVER,
+        )

@@ -1,0 +1,223 @@
+"""Plans `key set` and `key rename`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.change.rules.plan import Plan
+from hsmctl.connection import Service
+from hsmctl.host.rules.cli_word import cli_label
+from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.planning import (
+    ChangePlanning,
+    ChangeScope,
+    ChooseKeys,
+    count_or_name,
+    is_certificate,
+    unchanged_halves_warning,
+)
+from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.creating.shared_labels import SharedLabels
+from hsmctl.key.finding.public_keys import with_pair_hint
+from hsmctl.key.rules.change_steps import (
+    attributes_of_half,
+    change_step,
+    identity_after,
+    key_of_inputs,
+    plan_names,
+    value_as_text,
+    with_label_checks,
+)
+from hsmctl.key.rules.labels import ANOTHER_LABEL
+from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY
+from hsmctl.key.rules.lost_uses import what_stops
+from hsmctl.token.replicas import NoLibrary
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key_data import Template
+from hsmctl.token.rules.key_pairs import other_halves
+from hsmctl.token.rules.replica import Replica
+
+
+class KeyAttributes(Service):
+    """Gives keys and certificates new attributes, labels and ids."""
+
+    def plan_set(
+        self, scope: ChangeScope, choose: ChooseKeys, wanted: Mapping[str, bool | bytes], *, seconds: float
+    ) -> Plan:
+        """Plan to set the `wanted` attributes, label or id. Each half of a pair gets the attributes that it can have.
+
+        A CloudHSM token without a cluster setting cannot use cloudhsm-cli, so it can only rename certificates. Any
+        change but a new label is therefore refused there before the search, and a new label as soon as a selected
+        object turns out to be a key.
+
+        The search also finds the objects that already have the new label or id. An id that an unrelated key has is
+        refused. Without a PKCS#11 library cloudhsm-cli searches, as on a clone that is only set up for replication.
+
+        A single object gets all of `wanted`. In a pair, `verify` for example goes to the public key, `sign` to the
+        private key, and a label to both; a half that gets nothing has no step.
+
+        Last, `LabelChecks` adds a failed precondition if an unrelated key has the new label. That can need
+        cloudhsm-cli, and is skipped if another precondition has already failed without a waiver (is not `met`).
+
+        Raises Conflict if no object matches, several do, or the id is taken. Raises UsageError if the token cannot make
+        the change, or cloudhsm-cli cannot be given the label.
+
+        Args:
+            wanted: The new values by attribute name: bytes for `label` and `id`, and booleans for the others, such as
+                `{"label": b"web", "sign": False}`.
+        """
+        if wanted.keys() != {"label"}:  # CloudHSM's library does rename certificates
+            self.use(AttributeSteps).check_changeable(scope)
+        namesake_searches: list[Template] = [
+            {name_for: wanted[name_for]} for name_for in ("label", "id") if name_for in wanted
+        ]
+        select = partial(
+            self.use(ChangePlanning).select_keys, find_more=lambda search: search.find_each(namesake_searches)
+        )
+        try:
+            replica, token, keys, selected = select(scope, choose, seconds)
+        except NoLibrary:
+            user = self.connection.logins.get(scope.replicas[0]).user.lower()
+            scope = replace(scope, replicas=(Replica.through_cli(scope.replicas[0].cluster_id, user),))
+            replica, token, keys, selected = select(scope, choose, seconds)
+        if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
+            self.use(AttributeSteps).check_changeable(scope)
+        if isinstance(key_id := wanted.get("id"), bytes):
+            self._check_new_id(scope, key_id, selected, keys)
+        name_for = plan_names(keys)
+        if len(selected) > 1:
+            values_by_key = {key: attributes_of_half(key, wanted) for key in selected}
+        else:
+            values_by_key = {key: dict(wanted) for key in selected}
+        changed = [key for key in selected if values_by_key[key]]
+        steps = tuple(
+            change_step(
+                key,
+                token,
+                values_by_key[key],
+                f"set {_as_text(values_by_key[key])} of {key.identity.object_class} {name_for(key)}",
+            )
+            for key in changed
+        )
+        unchanged_halves = [
+            half
+            for half in other_halves(selected, keys)
+            if attributes_of_half(half, wanted) not in ({}, {"label": half.identity.label})
+        ]
+        warnings = (
+            _lost_uses_warning(values_by_key),
+            _trusted_key_advice(wanted) if replica.cluster_id else "",
+            _old_id_warning(wanted, selected, keys),
+            unchanged_halves_warning(unchanged_halves, "not changed"),
+        )
+        if isinstance(label := wanted.get("label"), bytes) and not all(map(is_certificate, changed)):
+            check_can_rename_to(replica, label)
+        plan = self.use(AttributeSteps).plan(f"change {count_or_name(changed)}", scope, replica, steps, *warnings)
+        plan = replace(plan, is_redundant=self._has_values(replica, values_by_key, seconds))
+        if "label" not in wanted or not all(check.met for check in plan.preconditions):
+            return plan
+        plan = replace(plan, steps=with_label_checks(plan.steps, allow_duplicate=scope.allow_duplicate))
+        if scope.allow_duplicate:
+            return plan
+        others = [key for key in keys if key not in changed and key.identity.label == label]
+        if others and any(map(is_certificate, (*changed, *others))):
+            with self.connection.token_opener.open_first([replica], seconds) as (_, open_token):
+                changed = [with_pair_hint(open_token, key) for key in changed]
+                others = [with_pair_hint(open_token, key) for key in others]
+        renamed = [replace(key, identity=identity_after(key.identity, wanted)) for key in changed]
+        label_checks = self.use(LabelChecks).preconditions(replica, renamed, others)
+        return replace(plan, preconditions=(*label_checks, *plan.preconditions))
+
+    def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
+        """Plan a new label, which must also be free for the users that the key is shared with."""
+        plan = self.plan_set(scope, choose, {"label": label}, seconds=seconds)
+        if scope.allow_duplicate or not all(check.met for check in plan.preconditions):
+            return plan
+        replica = scope.replicas[0]
+        keys = [key_of_inputs(step.inputs) for step in plan.steps]
+        reports = [report for report in self.use(ChangePlanning).reports(replica, keys, seconds) if report]
+        new_labels_by_user = {user: [text(label)] for report in reports for user in report.shared}
+        own_references = [report.reference for report in reports]
+        failures, unchecked_user_warnings = self.use(SharedLabels).clashes(
+            replica.cluster_id, new_labels_by_user, ANOTHER_LABEL, own_references
+        )
+        return replace(
+            plan, preconditions=(*plan.preconditions, *failures), warnings=(*plan.warnings, *unchecked_user_warnings)
+        )
+
+    def _has_values(
+        self, replica: Replica, values_by_key: Mapping[Key, Mapping[str, bool | bytes]], seconds: float
+    ) -> bool:
+        """Return whether the keys have these values already, and no HSM is known to disagree."""
+        for key, values in values_by_key.items():
+            flags = {name: value for name, value in values.items() if isinstance(value, bool)}
+            has_flags = all(name not in key.unknown and (name in key.attributes) == flags[name] for name in flags)
+            if not has_flags or identity_after(key.identity, values) != key.identity:
+                return False
+        return all(
+            report and not report.differing
+            for report in self.use(ChangePlanning).reports(replica, [*values_by_key], seconds)
+        )
+
+    def _check_new_id(self, scope: ChangeScope, key_id: bytes, selected: Sequence[Key], keys: Sequence[Key]) -> None:
+        """Refuse an id if the cluster cannot change ids, or if an unrelated key already has it."""
+        what = f"cannot set the id of {count_or_name(selected)}"
+        if scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium":
+            fix = "create a new key, and give it the id with --id"
+            raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
+        if selected[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
+            return
+        for key in _other_keys(selected, keys):
+            if key.identity.key_id == key_id:
+                raise Conflict(what, f"{key.identity.object_class} {key.identity} has this id", "choose another")
+
+
+def check_can_rename_to(replica: Replica, label: bytes) -> None:
+    """Raise UsageError if cloudhsm-cli, which renames the keys of a cluster, cannot be given this label."""
+    if replica.cluster_id:
+        cli_label(label)
+
+
+def _other_keys(selected: Sequence[Key], keys: Sequence[Key]) -> list[Key]:
+    """Return the objects that are not certificates, not selected, and not halves of a selected pair."""
+    own_halves = {*selected, *other_halves(selected, keys)}
+    return [key for key in keys if key not in own_halves and key.identity.object_class is not ObjectClass.CERTIFICATE]
+
+
+def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:
+    """Say how to get a trusted wrapping key, if the change makes a key of a cluster need one."""
+    if wanted.get("wrap_with_trusted") is not True:
+        return ""
+    return "if its wrapping key is not trusted yet, an admin marks it with: " + TRUST_WRAPPING_KEY
+
+
+def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]) -> str:
+    """Return a warning for the applications and certificates that use the id which a key loses."""
+    old_id = selected[0].identity.key_id
+    if not old_id or wanted.get("id", old_id) == old_id:
+        return ""
+    warning = f"applications that find the key by the id {old_id.hex()} stop working"
+    # The first two fields of an identity are its class and its id.
+    if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in selected):
+        warning += "; its certificate keeps that id, so import it again"
+    return warning
+
+
+def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:
+    """Return a warning about the operations that will stop working; unchanged values are ignored."""
+    new_values = {
+        name: value
+        for key, values in settings.items()
+        for name, value in values.items()
+        if name in key.unknown or value != (name in key.attributes)
+    }
+    if stops := what_stops(new_values):
+        return f"after this change, {stops}"
+    return ""
+
+
+def _as_text(wanted: Mapping[str, bool | bytes]) -> str:
+    return ", ".join(f"{name} {value_as_text(name, value)}" for name, value in wanted.items())
