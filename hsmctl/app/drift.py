@@ -14,6 +14,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.cluster.rules.drift import (
     HSMCTL,
     ManagingTool,
@@ -27,7 +28,6 @@ from hsmctl.cluster.rules.drift import (
 from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.actions import KmsAction
-from hsmctl.status.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.status.timeline import HISTORY
 
 _CREATION_MARGIN = timedelta(minutes=15)

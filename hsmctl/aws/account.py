@@ -7,7 +7,7 @@ answers, so that a read-only command sends each request once. A *question* is th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import copy_context
@@ -117,6 +117,17 @@ class Account:
             for cluster in self.describe_clusters(ids or self._context_cluster_ids)
             if cluster.state is not ClusterState.DELETED
         )
+
+    def missing_clusters(self, found_ids: Collection[str]) -> list[str]:
+        """Return a sentence for each other cluster of the setting `clusters` that is deleted, or found in no region."""
+        sentences = []
+        for cluster_id in sorted({*self._context_cluster_ids}.difference(found_ids)):
+            try:
+                if self.find_in_any_region(cluster_id).state is ClusterState.DELETED:
+                    sentences.append(f"{cluster_id} is deleted, but the setting clusters still names it")
+            except HsmctlError as error:
+                sentences.append(f"{cluster_id} of the setting clusters was not checked: {error.why or error.what}")
+        return sentences
 
     def cluster(self, cluster_id: str) -> Cluster:
         """Return the cluster with this id, or raise Conflict if the region has none."""

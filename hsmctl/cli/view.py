@@ -14,6 +14,7 @@ from types import GenericAlias
 from typing import Any, Generic, TypeVar
 
 from hsmctl.base.cluster_names import ClusterNames
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.scale import NagiosState
 from hsmctl.cli.table import Column, table
 
@@ -58,9 +59,14 @@ class MonitoringResult:
     """Counts by name: Nagios's performance data, and gauges for Prometheus."""
     cases: Sequence[Case] = ()
 
-    def as_passed(self) -> MonitoringResult:
-        """Return the same check with the level OK throughout, for a result whose findings the operator has accepted."""
-        return replace(self, level=NagiosState.OK, cases=[replace(case, level=NagiosState.OK) for case in self.cases])
+    def with_exit_code(self, code: int) -> MonitoringResult:
+        """Return the result as the check's exit code decides it: OK throughout if that is 0, and otherwise never OK."""
+        if code == ExitCode.OK:
+            cases = [replace(case, level=NagiosState.OK) for case in self.cases]
+            return replace(self, level=NagiosState.OK, cases=cases)
+        if self.level is NagiosState.OK:
+            return replace(self, level=NagiosState.CRITICAL if code == ExitCode.NO else NagiosState.WARNING)
+        return self
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +97,10 @@ class View(Generic[T]):
 
     def without_clusters(self, location: str) -> View[T]:
         """Return the view for a check that found no cluster in this account and region. Monitoring never gets OK."""
-        says = f"No clusters found in {location}"
+        return self.with_unchecked(location, f"No clusters found in {location}")
+
+    def with_unchecked(self, location: str, says: str) -> View[T]:
+        """Return the view for a check that has missed something, as `says` explains. Monitoring never gets OK."""
         usual_check = self.check
         if usual_check is None:
             return self

@@ -19,6 +19,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import KMS_USER
@@ -40,7 +41,6 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_loss_ids
 from hsmctl.state.rules.observation import Observation, Scope
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import count_still_connected
 from hsmctl.token.rules.key import is_kms_label

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -36,7 +36,7 @@ from hsmctl.state.rules.check_file import (
 )
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
-from hsmctl.state.rules.observation import NEVER, Memory
+from hsmctl.state.rules.observation import NEVER, Memory, Observation
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.state.shared_journal import NOT_SENT, OUT_OF_DATE, SharedJournal
 from hsmctl.token.rules.key import Identity
@@ -157,7 +157,7 @@ class SharedHistory:
         with self._bucket.optional(NOT_SENT):
             for _ in range(_TRIES):
                 shared = tuple(
-                    replace(observation, is_sent=True)
+                    replace(observation, is_sent=True, is_received=False)
                     for observation in memory.observations
                     if not observation.is_private
                 )
@@ -239,14 +239,22 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
             local_memory,
             observations=tuple(replace(observation, is_sent=False) for observation in local_memory.observations),
         )
-    arrived = {(observation.position, observation.at, observation.scope) for observation in team.observations}
+    arrived = set(map(_identity, team.observations))
     unsent = [
         observation
         for observation in local_memory.observations
-        if not observation.is_sent and (observation.position, observation.at, observation.scope) not in arrived
+        if not observation.is_sent and _identity(observation) not in arrived
     ]
-    observations = tuple(sorted((*team.observations, *unsent), key=lambda observation: observation.position))
+    made_here = {_identity(observation) for observation in local_memory.observations if not observation.is_received}
+    shared = (
+        replace(observation, is_received=_identity(observation) not in made_here) for observation in team.observations
+    )
+    observations = tuple(sorted((*shared, *unsent), key=lambda observation: observation.position))
     return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)
+
+
+def _identity(observation: Observation) -> Hashable:
+    return observation.position, observation.at, observation.scope
 
 
 def _parse_checks(key: str, body: bytes) -> list[PastCheck]:

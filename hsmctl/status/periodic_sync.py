@@ -9,7 +9,7 @@ unless it saw less. Nobody is there to answer a prompt, so only stored passwords
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
@@ -22,12 +22,14 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Memory, Observation, Subject, Topic
+from hsmctl.state.rules.observation import Observation, Subject, Topic
 from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.check_sources import is_only_counted
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.request import Requirements
+from hsmctl.sync.rules.required_keys import RequiredUsers, last_sufficient_check
+from hsmctl.sync.rules.result import EvidenceResult
 
 
 class PeriodicSyncChecks(Service):
@@ -37,8 +39,12 @@ class PeriodicSyncChecks(Service):
         super().__init__(connection)
         self._attempts: dict[str, datetime] = {}
         """When each cluster was last tried; an attempt that fails leaves nothing in the history."""
+        self.results: dict[str, EvidenceResult] = {}
+        """By cluster id, the results of the checks that were made with `require_keys`."""
 
-    def run_due(self, every: timedelta, until: float, only: Collection[str] | None = None) -> Iterator[str]:
+    def run_due(
+        self, every: timedelta, until: float, only: Collection[str] | None = None, *, require_keys: bool = False
+    ) -> Iterator[str]:
         """Check the clusters that are due, and yield a message for each check that could not run or was incomplete.
 
         Args:
@@ -61,17 +67,13 @@ class PeriodicSyncChecks(Service):
             self._attempts[cluster.cluster_id] = self.clock.now()
             began = self.clock.monotonic()
             try:
-                yield from self._check(cluster, min(until, end_of_limit(self.clock)))
+                yield from self._check(cluster, min(until, end_of_limit(self.clock)), require_keys=require_keys)
             except HsmctlError as error:
                 yield f"no sync check of {cluster.cluster_id}: {error}"
             longest_check = max(longest_check, self.clock.monotonic() - began)
 
     def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
-        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first.
-
-        HSMs can differ in an activated cluster with several active ones. Left out are the temporary cluster of a
-        restore test, and a cluster whose setting `count_only` accepts that nothing can list its keys.
-        """
+        """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
         if only is not None and not only:
             return []
         self.account.caller()  # refuses another account than the context's
@@ -89,31 +91,25 @@ class PeriodicSyncChecks(Service):
     def _time_since_check(self, cluster: Cluster, every: timedelta) -> timedelta:
         """Return the time since the cluster's keys were last checked, or since this process last tried.
 
-        The history is searched for each user's last check that listed its keys, and the oldest of these decides. The
-        users are those with a stored password, or else all that the settings name. If the settings name none, the
-        search is made with an empty name. It then finds the last check that listed the keys of every user that it
-        tried, or that only had to count keys.
-
         A missing check counts as `long_ago`, which makes the cluster due. So does a check that is dated more than one
         interval ahead, so that a wrong clock cannot suspend the checks.
         """
         now = self.clock.now()
         long_ago = now - max(timedelta(days=1), every)
         observations = recall(self.connection.history, cluster.cluster_id, now).observations
-        memory = Memory(observations=tuple(check for check in observations if self._is_as_thorough(check, cluster)))
-        users = self._stored_users(cluster) or self.connection.logins.named_users(cluster.cluster_id)
-        checks = [memory.last_sufficient_check(user) for user in users or ("",)]
-        listed_at = min(check.at if check and check.at < now + every else long_ago for check in checks)
+        checks = [check for check in observations if Subject(Topic.USERS) in check.scope.subjects]
+        check = last_sufficient_check(checks, self._listable_users(cluster, checks))
+        listed_at = check.at if check and check.at < now + every else long_ago
         return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
 
-    def _is_as_thorough(self, check: Observation, cluster: Cluster) -> bool:
-        """Return whether a stored check has compared the users, and left out no keys that this process can list."""
-        logins = (
-            self.connection.logins.find(cluster.cluster_id, user) for user in {*check.unlisted_users} - {KMS_USER}
-        )
-        return Subject(Topic.USERS) in check.scope.subjects and not any(login.is_stored for login in logins)
+    def _listable_users(self, cluster: Cluster, checks: Sequence[Observation]) -> RequiredUsers:
+        """Return the requirement that a check has left out no keys which this process can list."""
+        logins = self.connection.logins
+        unlisted_users = {user for check in checks for user in check.unlisted_users} - {KMS_USER}
+        without_password = [user for user in unlisted_users if not logins.find(cluster.cluster_id, user).is_stored]
+        return RequiredUsers.of(self._stored_users(cluster) or logins.named_users(cluster.cluster_id), without_password)
 
-    def _check(self, cluster: Cluster, deadline: float) -> Iterator[str]:
+    def _check(self, cluster: Cluster, deadline: float, *, require_keys: bool) -> Iterator[str]:
         """Check a cluster as the users whose passwords are stored, and yield a message for each other user.
 
         Raises UsageError if no useful check is possible: the cluster has no client host, its settings name no crypto
@@ -128,9 +124,10 @@ class PeriodicSyncChecks(Service):
         stored_users = self._stored_users(cluster)
         if named_users and not stored_users:
             raise UsageError(f"the password of {named_users[0]} is not stored", "an exporter cannot ask for it")
-        # The set of all `EvidenceLevel`s asks for every kind of evidence.
         with new_round(is_unattended=True):
-            self.use(SyncChecks).check_cluster(cluster, frozenset(EvidenceLevel), deadline=deadline, may_prompt=False)
+            result = self.use(SyncChecks).check_unattended(cluster, Requirements(listed_keys=require_keys), deadline)
+        if require_keys:
+            self.results[cluster.cluster_id] = result
         for user in named_users:
             if user not in stored_users:
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"

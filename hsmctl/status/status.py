@@ -40,7 +40,6 @@ from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.status.client_reach import read_client_reach
-from hsmctl.status.new_hsms import new_hsms
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
@@ -54,6 +53,7 @@ from hsmctl.status.rules.unfinished import (
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.new_hsms import new_hsms
 from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -243,11 +243,7 @@ class StatusChecks(Service):
         )
         if not ids_without_metrics:
             return status
-        read = partial(new_hsms, self.connection, ids_without_metrics)
-        try:
-            new_ids = run_within(read, "CloudTrail", clock=self.clock, deadline=deadline)
-        except Unreachable:
-            return status
+        new_ids = new_hsms(self.connection, facts.situation, ids_without_metrics, deadline)
         return cluster_status(replace(facts, new_hsms=new_ids), options.oldest_backup)
 
     def _refused_passwords(self, facts: Facts, deadline: float) -> dict[str, StoredPassword]:

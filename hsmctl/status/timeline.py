@@ -23,13 +23,13 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.audit_logs import LARGE_LOG, MEDIUM_LOG, AuditLogs, LogRequest, reading_deadline
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.connection import Service
-from hsmctl.status.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.timeline import (
     CLOUDTRAIL_DELAY,
-    CloudTrailEvent,
     EventSource,
     Importance,
     SourceRead,

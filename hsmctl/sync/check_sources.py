@@ -164,4 +164,5 @@ def required_users(context: Context) -> RequiredUsers:
 
     The keys of `count_only_users` may just be counted, and `retired_users` are meant to stay locked.
     """
-    return RequiredUsers.of(context.checked_users, (*context.count_only_users, *context.retired_users))
+    required = RequiredUsers.of(context.checked_users, (*context.count_only_users, *context.retired_users))
+    return replace(required, is_only_counted=is_only_counted(context))

@@ -39,12 +39,12 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.lost_keys import ExpectedBy
 from hsmctl.state.rules.observation import Memory, Observation, Scope
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.check_sources import (
     Sources,
     choose_sources,
     default_levels,
-    is_only_counted,
     levels_beside_tokens,
     required_users,
 )
@@ -60,13 +60,14 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_par
 from hsmctl.sync.rules.history import history_scope, past_comparison, past_evidence, with_exit_code
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
-from hsmctl.sync.rules.required_keys import RequiredUsers, offer_counting
+from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, offer_counting
 from hsmctl.sync.rules.result import (
     ComparisonResult,
     EvidenceResult,
     SyncResult,
     comparison_result,
     evidence_result,
+    has_sync_problem,
     with_clusters,
     with_listed_keys,
     with_other_tokens,
@@ -161,7 +162,7 @@ class SyncChecks(Service):
         if sources.other_tokens:
             result = with_other_tokens(result, self.compare(target, SyncRequest(seconds=request.seconds)))
         if isinstance(result, EvidenceResult):
-            self._record_evidence(result.report, result.exit_code)
+            self._record_evidence(result, result.exit_code)
         else:
             self._remember_losses(result, request.requirements.baseline_path, began)
             self._record_comparison(result)
@@ -301,8 +302,19 @@ class SyncChecks(Service):
         report = self._observe_cluster(
             cluster, levels, host, deadline, may_prompt=may_prompt, absent_users=absent_users
         )
-        self._record_evidence(report, report.exit_code)
+        required = required_users(self.connection.context_of(cluster))
+        self._record_evidence(evidence_result(cluster, levels, report, Requirements(), required), report.exit_code)
         return report
+
+    def check_unattended(self, cluster: Cluster, requirements: Requirements, deadline: float) -> EvidenceResult:
+        """Check a cluster by all its evidence, with stored passwords only, and store the result."""
+        levels = frozenset(EvidenceLevel)
+        report = self._observe_cluster(cluster, levels, None, deadline, may_prompt=False)
+        result = evidence_result(
+            cluster, levels, report, requirements, required_users(self.connection.context_of(cluster))
+        )
+        self._record_evidence(result, result.exit_code)
+        return result
 
     def _observe_cluster(
         self,
@@ -322,8 +334,8 @@ class SyncChecks(Service):
         memory = checks.recall(cluster)
         report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
-        self._remember(cluster.cluster_id, memory, report.observation, *report.certificate_notes)
-        report = checks.with_steps(cluster, report, memory)
+        self._remember(cluster.cluster_id, memory, report.observation, *report.notes)
+        report = checks.with_steps(cluster, report, memory, deadline)
         if report.evidence.keys is not None:
             store_key_names(self.connection.settings, cluster.cluster_id, (key.label for key in report.evidence.keys))
         return report
@@ -436,15 +448,15 @@ class SyncChecks(Service):
     ) -> EvidenceResult:
         """Check one cluster by its evidence, and apply the requirements and the setting `count_only`.
 
-        That setting accepts a check by CloudWatch's counts alone for a cluster whose HSMs nothing in the context
-        reaches. Unless `host` names a client host, only the counts are then read, and `--require-keys` is dropped. If
-        such a cluster lacks the setting and its check has problems, the report may offer the setting as a next step.
+        With that setting only the counts are read, unless `host` names a client host. A cluster without the setting
+        and without a host is offered it as a next step.
         """
         context = self.connection.context_of(cluster)
         required = self._required_users(cluster.cluster_id)
-        if is_only_counted(context) and not host:
+        if host:
+            required = replace(required, is_only_counted=False)
+        if required.is_only_counted:
             levels = default_levels(context)
-            requirements = replace(requirements, listed_keys=False)
         report = self._observe_cluster(cluster, levels, host, deadline)
         result = evidence_result(cluster, levels, report, requirements, required)
         if result.report.problems and not (host or context.count_only or EvidenceLevel.HOST in default_levels(context)):
@@ -494,18 +506,33 @@ class SyncChecks(Service):
         for evidence in result.clusters:
             if evidence.cluster.cluster_id != history_scope(report):
                 code = result.exit_code if len(result.replicas) == 1 else evidence.exit_code
-                self._record_evidence(evidence.report, code)
+                self._record_evidence(evidence, code)
             elif not is_read:
-                self._record_evidence(evidence.report, result.exit_code)
+                self._record_evidence(evidence, result.exit_code)
         if is_read:
             check = past_comparison(report, report.observation.at if report.observation else self.clock.now())
             check = with_exit_code(replace(check, verdict=result.verdict, says=result.says), result.exit_code)
+            check = replace(check, leaves_problem=self._leaves_problem(result))
             self._add_to_history(check, frozenset(row.identity for row in report.rows))
 
-    def _record_evidence(self, report: CoverageReport, code: ExitCode) -> None:
+    def _leaves_problem(self, result: ComparisonResult) -> bool:
+        """Return whether a problem is open after a comparison, whatever its options require."""
+        if comparison_exit(result.report) is not ExitCode.OK:
+            return True
+        if cluster_id := only_cluster(result.replicas):
+            memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
+            unresolved = (problem.finding for problem in unclosed_problems(memory.observations))
+            if has_sync_problem(unresolved, required_users(self.connection.context_of(cluster_id))):
+                return True
+        elif result.baseline and result.baseline.losses:
+            return True
+        return any(evidence.leaves_problem for evidence in result.clusters)
+
+    def _record_evidence(self, result: EvidenceResult, code: ExitCode) -> None:
         """Add a check of the evidence to `sync history`, unless the cluster is parked and was not read."""
-        if report.observation:
-            self._add_to_history(with_exit_code(past_evidence(report, report.observation.at), code), frozenset())
+        if observation := result.report.observation:
+            check = with_exit_code(past_evidence(result.report, observation.at), code)
+            self._add_to_history(replace(check, leaves_problem=result.leaves_problem), frozenset())
 
     def _remember(self, cluster_id: str, memory: Memory, observation: Observation | None, *notes: Observation) -> None:
         """Store an observation and its notes on certificates, for `status`, metrics and the guards."""

@@ -59,8 +59,10 @@ from hsmctl.state.rules.observation import Memory, Observation, Sighting
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.key_listing import KeyListings, ListingLogins
+from hsmctl.sync.new_hsms import new_hsms
 from hsmctl.sync.owner_passwords import password_command
 from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.arrivals import arrival_notes
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -70,7 +72,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncFinding,
     SyncSeverity,
 )
-from hsmctl.sync.rules.evidence.cluster_findings import drop_needless_count_note, explain_new_hsms
+from hsmctl.sync.rules.evidence.cluster_findings import drop_needless_count_note, explain_new_hsms, uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages, last_key_digests, listing_details
 from hsmctl.sync.rules.evidence.key_events import handle_of
@@ -249,10 +251,8 @@ class EvidenceChecks(Service):
         """Store a report as an observation, and return it merged with earlier checks and with its next steps."""
         report = self.with_observation(cluster, report, memory, began, deadline)
         if report.observation:
-            remember(
-                self.connection.history, cluster.cluster_id, memory, [report.observation, *report.certificate_notes]
-            )
-        return self.with_steps(cluster, report, memory)
+            remember(self.connection.history, cluster.cluster_id, memory, [report.observation, *report.notes])
+        return self.with_steps(cluster, report, memory, deadline)
 
     def with_observation(
         self,
@@ -294,7 +294,14 @@ class EvidenceChecks(Service):
         certificate_notes = self.use(CertificateNotes).observations_from_host_report(
             memory, evidence.anchors, evidence.host, evidence.client_certificate
         )
-        return replace(report, observation=observation, certificate_notes=tuple(certificate_notes))
+        still_open = open_problems((*memory.observations, observation), cluster, now)
+        return replace(
+            report,
+            observation=observation,
+            certificate_notes=tuple(certificate_notes),
+            arrival_notes=arrival_notes(memory.observations, evidence.member_ids, now),
+            unresolved=tuple(problem.finding for problem in still_open),
+        )
 
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
@@ -391,7 +398,9 @@ class EvidenceChecks(Service):
             _logger.info("the audit logs were not listed: %s", error)
         return hsm_ids - {evidence.cluster_id}  # the stream of the certificate storage
 
-    def with_steps(self, cluster: Cluster, report: CoverageReport, memory: Memory) -> CoverageReport:
+    def with_steps(
+        self, cluster: Cluster, report: CoverageReport, memory: Memory, deadline: float | None
+    ) -> CoverageReport:
         """Return the report with the operator's next steps added to each finding.
 
         The steps depend on what was done already, which is collected in a `Situation`: earlier checks, hsmctl's earlier
@@ -426,8 +435,9 @@ class EvidenceChecks(Service):
             _logger.info("the journal or the holds were not read: %s", error)
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
         situation = replace(situation, password_command=store_passwords)
-        new_ids = situation.new_hsm_ids
         needed_findings = drop_needless_count_note(report.findings)
+        silent_ids = {hsm_id for finding in needed_findings for hsm_id in uncounted_hsms(finding, report.evidence)}
+        new_ids = new_hsms(self.connection, situation, silent_ids, deadline_for_extras(self.clock, deadline))
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in needed_findings]
         return replace(report, findings=with_next_steps(findings, situation))
 

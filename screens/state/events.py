@@ -35,6 +35,7 @@ SOURCES = {
 }
 """The name that the screens show for each source of events."""
 _CHECK = "sync check"
+_UNMET_CHECK = "sync check not passed"
 
 
 def read_events(connection: Connection, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
@@ -95,11 +96,7 @@ def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[Time
 
 
 def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
-    """Return the event of one stored sync check.
-
-    The check has failed if it found a difference (the exit code NO). One that neither passed nor found a difference was
-    incomplete; that is an alarm too, but has no `failed` text.
-    """
+    """Return the event of one stored sync check. One that has only missed its own requirements is no alarm."""
     differs = check.exit == ExitCode.NO
     if check.passed:
         outcome = "passed"
@@ -110,12 +107,12 @@ def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
     return TimelineEvent(
         at=check.at,
         source=EventSource.JOURNAL,
-        what=_CHECK,
+        what=_CHECK if check.passed or check.is_alarm else _UNMET_CHECK,
         says=f"{_CHECK} {outcome}",
         who="",
         on=(cluster_id,),
-        weight=Importance.CHANGE if check.passed else Importance.ALARM,
-        failed=check.says if differs else "",
+        weight=Importance.ALARM if check.is_alarm else Importance.CHANGE,
+        failed=check.says if differs and check.is_alarm else "",
     )
 
 

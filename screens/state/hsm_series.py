@@ -105,4 +105,4 @@ def _failure_samples(checks: Sequence[PastCheck], hsm_ids: Sequence[str]) -> Ite
         if own_replicas:
             yield Sample(check.at, float(any(replica.keys is None or replica.wrong for replica in own_replicas)))
         elif not check.replicas:
-            yield Sample(check.at, float(not check.passed))
+            yield Sample(check.at, float(check.is_alarm))

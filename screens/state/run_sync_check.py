@@ -113,11 +113,11 @@ def _with_result(connection: Connection, check: SyncCheck, result: Report | Sync
         replicas = tuple(result.other_tokens.replicas)
         check = replace(check, replicas=replicas, coverage=None, not_read=None, through_host=False)
         return _with_result(connection, check, result.other_tokens.report)
+    if result.clusters and is_worse_than_report:
+        return _with_result(connection, check, result.clusters[0])
     if result.each_hsm_of:
         check = replace(check, replicas=tuple(result.replicas), coverage=None, not_read=None, through_host=True)
         return _with_result(connection, check, result.report)
-    if result.clusters and is_worse_than_report:
-        return _with_result(connection, check, result.clusters[0])
     return check
 
 

@@ -20,8 +20,8 @@ from hsmctl.aws.partition import partition_of
 from hsmctl.aws.session import Aws
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Secret
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 PAGES = (
     b"<!DOCTYPE html>\n<html><body>Sign in<br></body></html>",

@@ -12,8 +12,8 @@ from hsmctl.app.drift import Drift
 from hsmctl.base.errors import Denied
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.drift import tagged_tool
-from hsmctl.status.rules.timeline import CloudTrailEvent
 
 
 def warnings(world: World, managed_by: str = "") -> str:

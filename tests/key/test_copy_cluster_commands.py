@@ -15,12 +15,12 @@ from hsmctl.base.errors import Conflict, DeviceError, ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.connection import Connection
 from hsmctl.key.copying.copy import KeyCopy
 from hsmctl.key.creating.transport_keys import TransportKeys
 from hsmctl.key.planned_tokens import PlannedTokens
 from hsmctl.key.rules.change_steps import TokenInputs
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.token.rules.transport_name import TransportName
 
 CLUSTER = three_hsms().cluster_id

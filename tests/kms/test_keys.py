@@ -9,8 +9,8 @@ from support.sample_cluster import aes
 from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.aws.cluster import HsmState
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.status.rules.timeline import CloudTrailEvent
 
 DAY = 86_400
 

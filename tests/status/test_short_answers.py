@@ -10,7 +10,7 @@ from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, hsm, th
 from hsmctl.aws.cluster import BackupState, ClusterState, HsmState
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.cluster.io.metrics import AwsMetrics
-from hsmctl.status.rules.timeline import CloudTrailEvent
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 
 BILLING = "cluster-bbbbbbbbbbb"
 BILLING_HSMS = ("hsm-xxxxxxxxxxx", "hsm-yyyyyyyyyyy", "hsm-zzzzzzzzzzz")

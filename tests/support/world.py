@@ -48,6 +48,7 @@ from hsmctl.change.rules.summary import JournalSummary, summarize
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.metrics import AwsMetrics
@@ -73,7 +74,6 @@ from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.io.drill_hosts import HostDrillFiles
 from hsmctl.state.io.journal_file import to_json_value
 from hsmctl.state.rules.initialization import HardwareStatement
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.token.rules.key import (
     Key,
 )

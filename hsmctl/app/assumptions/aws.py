@@ -21,13 +21,13 @@ from hsmctl.base.fanout import fan_out
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import BUG_REPORT
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind, NetworkQuery, SelectBy
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 
 _METRICS = (KEY_METRIC, USER_METRIC, "HsmUnhealthy", "HsmSessionCount")

@@ -324,6 +324,10 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
         location = connection.account.location()
         view = replace(CHECK, nothing=f"no clusters in {location}").without_clusters(location)
         code = ExitCode.PARTIAL
+    elif not cluster and (missing := connection.account.missing_clusters([found.cluster_id for found in clusters])):
+        view = CHECK.with_unchecked("the setting clusters", "; ".join(missing))
+        warnings += missing
+        code = code or ExitCode.PARTIAL
     return session.show(view, rows, region=connection.aws.plane.region, code=code, warnings=tuple(warnings))
 
 

@@ -14,8 +14,8 @@ from hsmctl.base.command import Command, waive
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.kms.rules.key import KmsKey
-from hsmctl.status.rules.timeline import CloudTrailEvent
 
 UNUSED = timedelta(days=30)
 """How long a key must have been unused before it is deleted. Thirty days cover jobs that run monthly."""

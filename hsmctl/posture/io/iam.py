@@ -14,9 +14,9 @@ from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.partition import iam_region
 from hsmctl.base.errors import Unreachable
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.connection import Connection, Service
 from hsmctl.posture.rules.identity import IamUser, PolicyStatement, Principal, RootUser, statements_of
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 
 _SERVICE_LINKED_PATH = "/aws-service-role/"
 """The path of roles that only AWS services can use."""

@@ -10,6 +10,8 @@ be read. `wrong` counts its keys that differed.
 
 `troubles`: a row for each key that differed on a replica. `cell` says how, such as missing.
 
+`outcomes`: for each check, whether a problem was open after it. The checks of earlier releases have no row.
+
 `sightings`: when each key of a scope was first seen. A key is identified by its class, id and label.
 
 `observations`: each cluster's `Memory` as one blob. These are the stored findings of earlier commands, from which
@@ -70,6 +72,11 @@ _MIGRATIONS = (
 VERSION = len(_MIGRATIONS)
 _CREATE_OBSERVATIONS = "CREATE TABLE IF NOT EXISTS observations (cluster TEXT PRIMARY KEY, body BLOB NOT NULL)"
 """Creates the table for the first observation. Releases ignore unknown tables, so this needs no new format."""
+_CREATE_OUTCOMES = """
+    CREATE TABLE IF NOT EXISTS outcomes (
+        check_id INTEGER PRIMARY KEY REFERENCES checks ON DELETE CASCADE, leaves_problem INTEGER NOT NULL
+    )
+"""
 
 
 class SqliteHistory:
@@ -108,7 +115,8 @@ class SqliteHistory:
             query += " AND scope = :scope"
         with self._open_for_reading() as database:
             rows = database.execute(query, {"since": _time_text(since), "scope": scope})
-            return tuple(_load_check(database, row) for row in sorted(rows))
+            has_outcomes = "outcomes" in _tables(database)
+            return tuple(_load_check(database, row, has_outcomes=has_outcomes) for row in sorted(rows))
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
         """Return the problems that releases up to commit ee147d6c stored, before there were observations."""
@@ -213,6 +221,9 @@ def _insert_check(database: sqlite3.Connection, check: PastCheck) -> None:
     check_id = database.execute(
         "INSERT INTO checks (at, scope, verdict, says, exit, keys) VALUES (?, ?, ?, ?, ?, ?)", row
     ).lastrowid
+    if check.leaves_problem is not None:
+        database.execute(_CREATE_OUTCOMES)
+        database.execute("INSERT INTO outcomes VALUES (?, ?)", (check_id, check.leaves_problem))
     database.executemany(
         "INSERT INTO replicas VALUES (?, ?, ?, ?)",
         [(check_id, replica.name, replica.keys, replica.wrong) for replica in check.replicas],
@@ -251,13 +262,18 @@ def _update_first_seen(
         )
 
 
-def _load_check(database: sqlite3.Connection, row: tuple[int, str, str, str, str, int, int]) -> PastCheck:
+def _load_check(
+    database: sqlite3.Connection, row: tuple[int, str, str, str, str, int, int], *, has_outcomes: bool
+) -> PastCheck:
     """Build a check from its row in `checks` and its rows in the other tables."""
     check_id, checked_at, scope, verdict, says, exit_code, keys = row
     replicas = database.execute("SELECT name, keys, wrong FROM replicas WHERE check_id = ?", (check_id,))
     troubles = database.execute(
         "SELECT class, key_id, label, replica, cell FROM troubles WHERE check_id = ?", (check_id,)
     )
+    outcome = None
+    if has_outcomes:
+        outcome = database.execute("SELECT leaves_problem FROM outcomes WHERE check_id = ?", (check_id,)).fetchone()
     return PastCheck(
         at=datetime.fromisoformat(checked_at),
         scope=scope,
@@ -265,6 +281,7 @@ def _load_check(database: sqlite3.Connection, row: tuple[int, str, str, str, str
         says=says,
         exit=exit_code,
         keys=keys,
+        leaves_problem=bool(outcome[0]) if outcome else None,
         replicas=tuple(PastReplica(name=name, keys=key_count, wrong=wrong) for name, key_count, wrong in replicas),
         troubles=tuple(
             PastDifference(

@@ -57,6 +57,8 @@ def check_line(check: PastCheck) -> bytes:
     is a list: a key's class, id and label, a replica's name, and the key's state there (`cell`), such as "missing".
     """
     fields = {name: getattr(check, name) for name in ("at", "scope", "verdict", "says", "exit", "keys", "replicas")}
+    if check.leaves_problem is not None:
+        fields["leaves_problem"] = check.leaves_problem
     troubles = [
         (
             difference.identity.object_class.value,

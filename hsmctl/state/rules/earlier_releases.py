@@ -30,7 +30,7 @@ from hsmctl.state.rules.observation import (
     Topic,
     sentence_finding,
 )
-from hsmctl.state.rules.past_check import Cell, PastCheck
+from hsmctl.state.rules.past_check import PASSING_VERDICTS, Cell, PastCheck
 from hsmctl.token.rules.key import Identity
 
 _SAME_CHECK = timedelta(seconds=5)
@@ -60,7 +60,7 @@ def with_earlier_releases(memory: Memory, rows: Sequence[ProblemRow], checks: Se
     for row in rows:
         if row.at > memory.rows_until:
             rows_by_time[row.at].append(row)
-    new_checks = [check for check in checks if check.at not in memory.check_times]
+    new_checks = [check for check in checks if check.at not in memory.check_times and check.leaves_problem is not False]
     observations = [*memory.observations, *(_convert_check(check, rows) for check in new_checks)]
     for stored_at, simultaneous_rows in rows_by_time.items():
         observations += _convert_rows(stored_at, simultaneous_rows)
@@ -96,7 +96,9 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     if check.keys and (is_finished or check.troubles):
         sentence_subject = UNATTRIBUTED_KEYS
     findings = list(_key_findings(check))
-    if not check.passed and (not findings or any(replica.keys is None for replica in check.replicas)):
+    if check.verdict not in PASSING_VERDICTS and (
+        not findings or any(replica.keys is None for replica in check.replicas)
+    ):
         finding = sentence_finding(sentence_subject, f"sync check: {check.says}")
         findings.append(replace(finding, problem_id=f"{sentence_subject.topic} {check.verdict}"))
     if any(row.subject in ("check", "gap") and check.at <= row.at <= check.at + _SAME_CHECK for row in rows):

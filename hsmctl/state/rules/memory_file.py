@@ -20,7 +20,7 @@ _FORMS = (
     StoredForm(Memory, required=["observations", "check_times", "rows_until"]),
     StoredForm(
         Observation,
-        names={"scope": "", "is_private": "private", "is_sent": "sent"},
+        names={"scope": "", "is_private": "private", "is_sent": "sent", "is_received": "received"},
         required=["findings", "sightings", "position", "follows", "verdict", "details", "is_private", "is_sent"],
     ),
     StoredForm(Scope, required=["method", "subjects", "hsms"]),
@@ -105,6 +105,7 @@ def _observation_fields(observation: Observation) -> dict[str, object]:
         "details": observation.details,
         "private": observation.is_private,
         "sent": observation.is_sent,
+        "received": observation.is_received,
     }
 
 

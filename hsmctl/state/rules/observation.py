@@ -199,6 +199,8 @@ class Observation:
     """Whether it is about this machine, and so is not sent to the team."""
     is_sent: bool = False
     """Whether the team's bucket has it."""
+    is_received: bool = field(default=False, compare=False)
+    """Whether another machine of the team has made it."""
 
     @property
     def passed(self) -> bool:
@@ -234,25 +236,10 @@ class Memory:
         newest = replace(observation, follows=self.position, position=self.position + timedelta.resolution)
         return (*self.observations, newest)
 
-    def last_key_check(self, user: str = "") -> Observation | None:
-        """Return the newest sync check that listed keys on every HSM, or None.
-
-        Args:
-            user: The crypto user whose keys it must have listed; if empty, every user that the check tried.
-        """
+    def last_key_check(self) -> Observation | None:
+        """Return the newest sync check that listed, on every HSM, the keys of every user that it tried."""
         checks = (observation for observation in reversed(self.observations) if observation.verdict)
-        return next((check for check in checks if keys_of(user) in check.scope.subjects), None)
-
-    def last_sufficient_check(self, user: str = "") -> Observation | None:
-        """Return the newest sync check that counts as a run of the periodic key check, or None.
-
-        For a user, the check must have listed that user's keys. Without a user, it must have listed the keys of all
-        users that it tried (`UNATTRIBUTED_KEYS`), or have been allowed to only count them (`COUNTED_KEYS`).
-        """
-        if user:
-            return self.last_key_check(user)
-        checks = (observation for observation in reversed(self.observations) if observation.verdict)
-        return next((check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}), None)
+        return next((check for check in checks if UNATTRIBUTED_KEYS in check.scope.subjects), None)
 
     def last_check(self, now: datetime) -> Observation | None:
         """Return the newest sync check, if it is recent."""

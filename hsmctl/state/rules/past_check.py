@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
+from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.token.rules.key import Identity
@@ -76,8 +77,16 @@ class PastCheck:
     """Empty if the cluster was checked by what AWS and a client host report."""
     troubles: tuple[PastDifference, ...] = ()
     """Each key that differed, once for each replica on which it did."""
+    leaves_problem: bool | None = None
+    """Whether a problem was open after the check, even one that it did not see. An unmet requirement is none, and
+    neither is a key that is being copied. None if an earlier release has stored the check."""
 
     @property
     def passed(self) -> bool:
-        """Whether the check found no problem."""
-        return self.verdict in PASSING_VERDICTS
+        """Whether the check passed, with all that its options required."""
+        return self.exit == ExitCode.OK
+
+    @property
+    def is_alarm(self) -> bool:
+        """Whether the check failed for a reason that concerns everybody."""
+        return not self.passed and self.leaves_problem is not False

@@ -30,7 +30,6 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
-from hsmctl.base.settings import Settings
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
 from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
@@ -236,9 +235,9 @@ def write_metrics(
     # collection gets a limit whose clock (`age`) stays at 0.
     collection_limit = replace(current_limit(), age=lambda: 0.0)
     seconds = max(1.0, seconds_left())
-    not_checked: list[str] = []
-    if sync_every:
-        not_checked = _check_before_writing(session, selected_places(session, regions, contexts), sync_every)
+    places = selected_places(session, regions, contexts) if sync_every else ()
+    sync_checks = [session.open_connection(place).use(PeriodicSyncChecks) for place in places]
+    not_checked = _check_before_writing(session, sync_checks, sync_every, require_keys=require_keys)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
     with apply_limit(collection_limit):
         collector = _build_collector(session, regions, contexts, options)
@@ -265,7 +264,7 @@ def write_metrics(
     # so that a real difference (1) comes before what is merely unchecked.
     failures = dict.fromkeys(not_checked, ExitCode.PARTIAL)
     if require_keys:
-        failures |= _key_check_failures(collection, sync_every)
+        failures |= _key_check_failures(collection, sync_checks, sync_every)
         code = min(failures.values(), default=code)
     return session.show(WRITE, written, warnings=(*collector.unread, *failures), code=code)
 
@@ -297,14 +296,16 @@ def _run_due_checks(
         yield from checks.run_due(every, math.inf, only)
 
 
-def _check_before_writing(session: Session, places: Sequence[Settings], every: float) -> list[str]:
+def _check_before_writing(
+    session: Session, sync_checks: Sequence[PeriodicSyncChecks], every: float, *, require_keys: bool
+) -> list[str]:
     """Run as many due sync checks as there is time for, and return a message for each that could not run."""
     with apply_limit(_sync_limit()):
         until = end_of_limit(session.connection.clock)
         return [
             text
-            for place in places
-            for text in session.open_connection(place).use(PeriodicSyncChecks).run_due(timedelta(seconds=every), until)
+            for checks in sync_checks
+            for text in checks.run_due(timedelta(seconds=every), until, require_keys=require_keys)
         ]
 
 
@@ -391,22 +392,25 @@ def _publish(publishers: Mapping[str, MetricPublisher], collection: MetricsColle
     return published
 
 
-def _key_check_failures(collection: MetricsCollection, sync_every: float) -> dict[str, ExitCode]:
-    """Return why clusters do not meet --require-keys, with the exit code for each.
-
-    A cluster fails if its HSMs differ, something could not be checked, or no recent sync check has listed the keys of
-    every crypto user. A check is recent within `sync_every` seconds plus the time that this command has run, for which
-    at least six minutes are allowed. It is also a failure if there is no cluster at all.
-    """
+def _key_check_failures(
+    collection: MetricsCollection, sync_checks: Sequence[PeriodicSyncChecks], sync_every: float
+) -> dict[str, ExitCode]:
+    """Return why clusters do not meet --require-keys, or were not found, with the exit code for each."""
     max_age = timedelta(seconds=sync_every + max(_SHORTEST_SYNC_LIMIT, current_limit().used))  # checks take their time
+    results = {cluster_id: result for checks in sync_checks for cluster_id, result in checks.results.items()}
+    statuses = [status for place in collection.places for status in place.statuses]
     failures = {}
-    for place in collection.places:
-        for status in place.statuses:
-            if failure := key_check_failure(status, max_age):
-                code, why = failure
-                failures[f"{status.cluster.cluster_id}: " + why] = code
-    if not any(place.statuses for place in collection.places):
+    for status in statuses:
+        if failure := key_check_failure(status, results.get(status.cluster.cluster_id), max_age):
+            code, why = failure
+            failures[f"{status.cluster.cluster_id}: " + why] = code
+    if not statuses:
         failures["no cluster was checked"] = ExitCode.UNKNOWN
+    elif all(place.read for place in collection.places):
+        found_ids = {status.cluster.cluster_id for status in statuses}
+        for account in {checks.context.name: checks.account for checks in sync_checks}.values():
+            with apply_limit(TimeLimit()):  # also if the checks have used up --timeout
+                failures |= dict.fromkeys(account.missing_clusters(found_ids), ExitCode.UNKNOWN)
     return failures
 
 

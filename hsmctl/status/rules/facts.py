@@ -32,6 +32,7 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.required_keys import RequiredUsers, last_sufficient_check
 from hsmctl.sync.rules.situation import EarlierActions, Situation
 
 if TYPE_CHECKING:
@@ -177,6 +178,12 @@ class Facts:
     def last_check(self) -> Observation | None:
         """Return the last stored sync check, if it is recent."""
         return value_or(self.memory, Memory()).last_check(self.at)
+
+    @property
+    def last_sufficient_check(self) -> Observation | None:
+        """The newest stored sync check that has listed the keys of every required crypto user."""
+        required = RequiredUsers.of(self.checked_users, self.accepted_users)
+        return last_sufficient_check(value_or(self.memory, Memory()).observations, required)
 
     @property
     def situation(self) -> Situation:

@@ -12,13 +12,19 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.evidence import value_or
 from hsmctl.cluster.rules.safety_checks import has_keys
-from hsmctl.state.rules.observation import Memory
+from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import NO_COUNTS, EvidenceKind
-from hsmctl.sync.rules.required_keys import accept_command, unaccepted_users, why_unaccepted
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
+from hsmctl.sync.rules.required_keys import (
+    accept_command,
+    key_checks,
+    only_needs_time,
+    unaccepted_users,
+    why_unaccepted,
+)
+from hsmctl.sync.rules.result import EvidenceResult
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
 """The causes that mean that HSMs differ: something is missing or different, an HSM's count stays behind for no known
@@ -27,8 +33,10 @@ _TOPICS = (StatusTopic.KEYS, StatusTopic.USERS)
 
 
 def needs_key_check(cluster: Cluster) -> bool:
-    """Return whether a cluster has keys on several active HSMs, and is not a restore test's temporary one."""
-    return has_keys(cluster) and len(cluster.active_hsms) > 1 and not cluster.is_temporary
+    """Return whether a cluster has keys on several HSMs, one of them active, and is not that of a restore test."""
+    if not has_keys(cluster) or not cluster.active_hsms or cluster.is_temporary:
+        return False
+    return len(cluster.active_hsms) > 1 or any(hsm.is_degraded_member for hsm in cluster.hsms)
 
 
 def _is_only_counted(status: ClusterStatus) -> bool:
@@ -37,38 +45,9 @@ def _is_only_counted(status: ClusterStatus) -> bool:
 
 
 def keys_listed_at(status: ClusterStatus) -> datetime | None:
-    """Return the time since which the keys of every required crypto user have been listed.
-
-    If one user's were listed at 10:00 and another's at 08:00, that is 08:00. Returns None if a user's keys never were
-    listed, or the last check left them out.
-
-    `last_sufficient_check(user)` is the newest stored check that listed that user's keys on every HSM. For the empty
-    name, it is the newest that listed the keys of every user it tried, or had none to list.
-    """
-    if status.facts is None:
-        return None
-    memory = value_or(status.facts.memory, Memory())
-    checks = [memory.last_sufficient_check(user) for user in ("", *status.facts.checked_users)]
-    if None in checks or _unlisted_users(status):
-        return None
-    return min(check.at for check in checks if check)
-
-
-def _unlisted_users(status: ClusterStatus) -> list[str]:
-    """Return the crypto users that the last check of keys left out, although their keys must be listed.
-
-    The keys of `accepted_users` need not be: the settings accept that they are only counted.
-    """
-    if status.facts is None:
-        return []
-    check = value_or(status.facts.memory, Memory()).last_sufficient_check()
-    return unaccepted_users(check.unlisted_users, status.facts.accepted_users) if check else []
-
-
-def _has_counted_keys(status: ClusterStatus) -> bool:
-    """Return whether some keys are compared by count alone."""
-    check = value_or(status.facts.memory, Memory()).last_sufficient_check() if status.facts else None
-    return check is None or bool(check.unlisted_users)
+    """Return when the keys of every required crypto user were last listed; None if no stored check has done that."""
+    check = status.facts.last_sufficient_check if status.facts else None
+    return check.at if check else None
 
 
 def key_check_age(status: ClusterStatus) -> timedelta | None:
@@ -97,28 +76,57 @@ def is_unchecked(problem: Problem) -> bool:
     return problem.topic in _TOPICS and problem.severity is StatusSeverity.UNKNOWN
 
 
-def key_check_failure(status: ClusterStatus, max_age: timedelta) -> tuple[ExitCode, str] | None:
+def key_check_failure(
+    status: ClusterStatus, result: EvidenceResult | None, max_age: timedelta
+) -> tuple[ExitCode, str] | None:
     """Return the exit code and the reason if a cluster does not meet `--require-keys`; None if it does.
 
-    A known difference between HSMs comes first, and gives NO. Three kinds of uncertainty give PARTIAL, in this order:
-    keys or users could not be checked, the last check left out a required crypto user, or all keys were last listed
-    more than `max_age` ago, or never.
+    A known difference gives NO, whichever check has found it. Any uncertainty gives PARTIAL.
 
-    A key count that is unknown fails it only if some keys are compared by count; a listing is better evidence.
+    Args:
+        result: The result of the check that this run has made. Without one, the last check that saw enough stands in.
+        max_age: How old that check may be.
     """
-    if not needs_key_check(status.cluster):
+    if status.cluster.is_temporary or status.facts is None:
         return None
     for problem in difference_problems(status):
         return ExitCode.NO, problem.says
-    for problem in filter(is_unchecked, status.problems):
-        finding = problem.sync_finding
-        is_count = finding and finding.kind is EvidenceKind.COUNT
-        if not is_count or (finding and finding.cause == NO_COUNTS and _has_counted_keys(status)):
-            return ExitCode.PARTIAL, problem.says
-    if users := _unlisted_users(status):
-        accept = accept_command(users, status.facts.section if status.facts else None)
-        return ExitCode.PARTIAL, f"{why_unaccepted(users)}; store a password, or run " + accept
+    if result and result.exit_code is ExitCode.NO:
+        return ExitCode.NO, result.report.headline
+    if why := _why_unchecked(status, status.facts):
+        return ExitCode.PARTIAL, why
+    if result and result.exit_code is ExitCode.OK:
+        return None
     age = key_check_age(status)
     if age is None or age > max_age:
-        return ExitCode.PARTIAL, "no recent check has listed the keys of every crypto user"
+        return ExitCode.PARTIAL, _why_not_listed(status.facts)
+    if result:
+        return ExitCode.PARTIAL, result.report.headline
     return None
+
+
+def _why_unchecked(status: ClusterStatus, facts: Facts) -> str:
+    """Return the first problem that keeps keys or users from being compared; empty if there is none."""
+    if not needs_key_check(status.cluster):
+        return next((problem.says for problem in status.problems if _is_outage(problem)), "")
+    check = facts.last_sufficient_check
+    has_listed_all = check is not None and not check.unlisted_users
+    for problem in filter(is_unchecked, status.problems):
+        finding = problem.sync_finding
+        if finding is None or finding.kind is not EvidenceKind.COUNT:
+            return problem.says
+        if not (has_listed_all or only_needs_time(finding)):
+            return problem.says
+    return ""
+
+
+def _is_outage(problem: Problem) -> bool:
+    """Return whether a problem says that no HSM is active, and not on purpose."""
+    return (problem.topic, problem.cause, problem.severity) == (StatusTopic.HSM, Cause.TOO_FEW, StatusSeverity.CRITICAL)
+
+
+def _why_not_listed(facts: Facts) -> str:
+    for check in key_checks(facts.observations)[:1]:
+        if users := unaccepted_users(check.unlisted_users, facts.accepted_users):
+            return f"{why_unaccepted(users)}; store a password, or run " + accept_command(users, facts.section)
+    return "no recent check has listed the keys of every crypto user"

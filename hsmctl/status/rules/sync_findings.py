@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.command import Command
@@ -59,6 +59,8 @@ LAST_CHECK = "sync check"
 """The value of `Problem.about` in the finding about the last sync check."""
 _ABSENT_CAUSES = (MISSING, LOST, HALF_DELETED)
 """The causes which mean that an HSM lacks a key."""
+_TRUSTED_FOR = timedelta(hours=1)
+"""How long a check that saw enough outweighs that another machine could not read a source."""
 _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, Topic.CLIENT: StatusTopic.REACH}
 
 
@@ -283,6 +285,8 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             continue  # the host or the HSMs that it could not read are gone
         if unseen and (facts.parking or facts.is_only_counted):
             continue  # there is nothing to read
+        if unseen and _is_lack_of_access(problem, unseen, facts):
+            continue
         last_or_earlier = "last" if problem.found_in is last_check else "earlier"
         result = replace(
             _convert_sentence(problem, facts),
@@ -319,6 +323,17 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             discriminator=None,
             measurement=Measurement(timestamp=last_check.at if last_check else None),
         )
+
+
+def _is_lack_of_access(problem: OpenProblem, unseen: SyncFinding, facts: Facts) -> bool:
+    """Return whether another machine could not use a source that has just served a check, as for lack of SSH access.
+
+    A finding about a whole source is named after it. One about a host or an HSM is a fault, whoever has found it.
+    """
+    check = facts.last_sufficient_check
+    if check is None or facts.at - check.at > _TRUSTED_FOR:
+        return False
+    return problem.found_in.is_received and unseen.name == unseen.source
 
 
 def _is_about_check(problem: OpenProblem) -> bool:

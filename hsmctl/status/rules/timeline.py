@@ -34,6 +34,7 @@ from hsmctl.cluster.rules.audit_log import (
     MissingEntries,
     find_missing_entries,
 )
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.session_keys import session_key_entries
 from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
@@ -91,31 +92,6 @@ class Importance(Scale):
     CHANGE = "change", Mark.REPORTED
     SESSION = "session", Mark.UNPROVEN
     """A login or logout, or something about a session key."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CloudTrailEvent:
-    """A CloudTrail event."""
-
-    event_id: str
-    at: datetime
-    name: str
-    """The operation."""
-    service: str
-    """cloudhsm, ec2, ..."""
-    who: str
-    """The caller's ARN, or its name if the record has no ARN."""
-    by_service: bool = False
-    """Whether it is an event of the service itself, which nobody called."""
-    invoked_by: str = ""
-    """The AWS service that made the call on its own."""
-    address: str = ""
-    agent: str = ""
-    error: str = ""
-    """Why it was refused."""
-    read_only: bool = False
-    mentions: frozenset[str] = frozenset()
-    """The ids of resources in its record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import advice_lines
 from hsmctl.base.errors import ExitCode, HsmctlError
-from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import pluralize
 from hsmctl.cli.problem_text import MORE_IN_WIDE
@@ -32,7 +32,7 @@ from hsmctl.sync.commands.evidence_report import (
 from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, comparison_document
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 from hsmctl.sync.rules.result import EvidenceResult
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.verdict import SyncVerdict, check_mark
 
 _SKIPPED = "skipped"
 _NOT_COMPARED = (SyncVerdict.PARKED, _SKIPPED)
@@ -169,13 +169,10 @@ def _has_unequal_counts(row: ClusterSyncRow) -> bool:
 
 
 def _mark(row: ClusterSyncRow) -> Mark:
-    """Return the symbol of a row. A good verdict loses its tick if an unmet requirement made the check fail."""
+    """Return the symbol of a row."""
     if row.verdict == _SKIPPED:
         return Mark.UNPROVEN
-    mark = SyncVerdict(row.verdict).mark
-    if row.exit and mark.tone is Tone.GOOD:
-        return Mark.UNREADABLE
-    return mark
+    return check_mark(row.verdict, row.exit)
 
 
 def _row_check(row: ClusterSyncRow) -> MonitoringResult:
@@ -186,8 +183,8 @@ def _row_check(row: ClusterSyncRow) -> MonitoringResult:
     elif row.comparison:
         check = comparison_check(row.comparison)
     if row.exit == ExitCode.OK:
-        return replace(check.as_passed(), says=row.says)
-    return replace(check, level=max(check.level, NagiosState.WARNING))
+        check = replace(check, says=row.says)
+    return check.with_exit_code(row.exit)
 
 
 def _monitoring_check(report: ClustersReport) -> MonitoringResult:

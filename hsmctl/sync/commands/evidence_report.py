@@ -95,6 +95,8 @@ class CoverageDocument:
 
     cluster_id: str
     verdict: str
+    exit: int
+    """The exit code, which includes what the options require."""
     scope: str
     """How much the check could see."""
     full_scope: bool
@@ -143,6 +145,7 @@ def coverage_document(result: EvidenceResult, aws_requests: int) -> CoverageDocu
     return CoverageDocument(
         cluster_id=evidence.cluster_id,
         verdict=report.verdict,
+        exit=result.exit_code,
         scope=report.scope,
         full_scope=report.full_scope,
         levels=tuple(source for source in EvidenceLevel if source in result.levels),
@@ -358,7 +361,8 @@ def coverage_check(coverage: CoverageDocument) -> MonitoringResult:
     says = f"{coverage.says}. {coverage.checked}"
     if first_findings:
         says = f"{coverage.verdict}: {first_findings}"
-    return MonitoringResult(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
+    check = MonitoringResult(level=SyncVerdict(coverage.verdict).level, says=says, figures=figures, cases=cases)
+    return check.with_exit_code(coverage.exit)
 
 
 COVERAGE: View[CoverageDocument] = View(

@@ -25,7 +25,7 @@ from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.history import HistorySummary, sparks, summarize_checks
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.verdict import check_mark
 
 _MOST_NAMED = 10
 """How many flapping keys are named."""
@@ -73,7 +73,7 @@ class ReportRow:
     healed: int
     """The number of problems that have ended."""
     median_seconds: float | None
-    """How long an ended problem typically lasted, from the first failed check to the next that passed."""
+    """How long an ended problem typically lasted, from the first failed check to the one that resolved it."""
     longest_seconds: float | None
     flapping: Mapping[str, int]
     """Keys that became wrong more than once, and how often."""
@@ -183,7 +183,7 @@ def _history_lines(rows: Sequence[CheckRow], page: Page) -> list[str]:
         return _SHORT_VERDICTS.get(row.verdict, row.verdict)
 
     columns: tuple[Column[CheckRow], ...] = (
-        Column(title="", cell=lambda row: SyncVerdict(row.verdict).mark.glyph),
+        Column(title="", cell=lambda row: check_mark(row.verdict, row.exit).glyph),
         Column(title="TIME", cell=lambda row: instant(row.at)),
         Column(title="SCOPE", cell=lambda row: row.scope, shrinks=True),
         Column(title="KEYS", cell=lambda row: f"{row.keys:,}", right=True),

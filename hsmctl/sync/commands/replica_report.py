@@ -16,7 +16,7 @@ from datetime import datetime
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
-from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import (
     count_of_total,
@@ -46,7 +46,7 @@ from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import VisibleScope
 from hsmctl.sync.rules.replicas.remarks import remarks
 from hsmctl.sync.rules.result import ComparisonResult
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.verdict import SyncVerdict, check_mark
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.key_name import name_with_reference
 from hsmctl.token.rules.replica import Reading
@@ -374,10 +374,7 @@ def _lines(report: SyncReport, page: Page) -> Iterator[str]:
 
 def _comparison_lines(report: SyncReport, page: Page) -> Iterator[str]:
     """Yield the verdict, and the tables unless the check passed with nothing to point out."""
-    mark = SyncVerdict(report.verdict).mark
-    # A good verdict loses its tick if an unmet requirement made the check fail.
-    if mark.tone is Tone.GOOD and report.exit != ExitCode.OK:
-        mark = Mark.BAD if report.exit == ExitCode.NO else Mark.UNREADABLE
+    mark = check_mark(report.verdict, report.exit)
     yield f"{mark.glyph} {report.says}"
     has_details = report.differences or report.unsettled or report.scarce or report.baseline or report.reasons
     if report.exit == ExitCode.OK and not (has_details or page.wide):
@@ -543,26 +540,16 @@ def comparison_check(report: SyncReport) -> MonitoringResult:
     unreadable = sum(row.keys is None for row in report.replicas)
     figures = {"keys": report.keys, "replicas": len(report.replicas), "unreadable": unreadable}
     says = f"{report.says}: {', '.join(differences)}".rstrip(": ")
-    return MonitoringResult(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
+    check = MonitoringResult(level=_level(report), says=says, figures=figures, cases=[*_cases(report)])
+    return check.with_exit_code(report.exit)
 
 
 def _level(report: SyncReport) -> NagiosState:
-    """Return the monitoring level, which combines the verdict with the exit code.
-
-    If a key has too few copies, or a key of the baseline is gone or changed, the higher of the two levels applies.
-    Otherwise the verdict decides, so attributes that differ are only a warning although their exit code is NO. If the
-    verdict is good, the exit code decides, because it shows any other requirement that was not met.
-    """
-    verdict_level = SyncVerdict(report.verdict).level
-    exit_level = {ExitCode.NO: NagiosState.CRITICAL, ExitCode.PARTIAL: NagiosState.WARNING}.get(
-        ExitCode(report.exit), NagiosState.OK
-    )
+    """Return the verdict's level, or CRITICAL if a key is known to have too few copies or to break the baseline."""
     baseline_broken = report.baseline is not None and bool(report.baseline.gone or report.baseline.changed)
-    if report.scarce or baseline_broken:
-        return max(verdict_level, exit_level)
-    if verdict_level is NagiosState.OK:
-        return exit_level
-    return verdict_level
+    if report.exit == ExitCode.NO and (report.scarce or baseline_broken):
+        return NagiosState.CRITICAL
+    return SyncVerdict(report.verdict).level
 
 
 def _cases(report: SyncReport) -> Iterator[Case]:

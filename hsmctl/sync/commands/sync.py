@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -21,7 +19,6 @@ from hsmctl.base.text_format import list_names
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
-from hsmctl.cli.view import View
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
 from hsmctl.sync.check_sources import has_evidence
@@ -39,7 +36,6 @@ from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import inventories_of
 
-T = TypeVar("T")
 _EXPERIMENTAL = "--via each-hsm is experimental: it has not been tried on AWS"
 _TOKENS_SKIPPED = "The context's tokens were not compared with each other; that needs a check without the option"
 
@@ -274,7 +270,7 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
             warning += "; next: " + error.hint
         warnings = (warning, *warnings)
     code = session.show(
-        _view_for_exit_code(COVERAGE, request, result.exit_code),
+        COVERAGE,
         coverage_document(result, connection.aws_requests),
         region=result.cluster.region,
         warnings=warnings,
@@ -332,24 +328,12 @@ def _show_comparison(session: Session, result: ComparisonResult, request: SyncRe
     if result.each_hsm_of:
         warnings += (_EXPERIMENTAL,)
         region = result.each_hsm_of.region
-    view = _view_for_exit_code(CHECK, request, result.exit_code)
-    code = session.show(view, answer, region=region, warnings=warnings, code=result.exit_code)
+    code = session.show(CHECK, answer, region=region, warnings=warnings, code=result.exit_code)
     _suggest_next_check(session, result, request)
     if result.has_outdated_baseline:
         options = {"--baseline": "", "--save-baseline": request.requirements.baseline_path}
         session.suggest(Command("sync check", cluster=SAME_CLUSTER, options=options, repeats=True))
     return code
-
-
-def _view_for_exit_code(view: View[T], request: SyncRequest, code: ExitCode) -> View[T]:
-    """Return the view to print with. If --require-keys lets a check pass, Nagios and JUnit must say OK too.
-
-    For example, keys that are being copied give the verdict `incomplete`, but with that option the exit code 0.
-    """
-    monitoring_check = view.check
-    if not (request.requirements.listed_keys and code is ExitCode.OK and monitoring_check):
-        return view
-    return replace(view, check=lambda answer: monitoring_check(answer).as_passed())
 
 
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:

@@ -1,9 +1,4 @@
-"""Defines `sync watch`, which repeats the sync check and prints one line for each change of its result.
-
-A check gives either a `CoverageReport`, which judges a real cluster by CloudWatch and cloudhsm-cli and consists of
-findings, or a comparison of replicas. This file compares two successive reports of the first kind; `rules/changes.py`
-does so for the second. The subject of a change is the key, replica or finding that changed.
-"""
+"""Defines `sync watch`, which repeats the sync check and prints one line for each change of its result."""
 
 from __future__ import annotations
 
@@ -30,116 +25,14 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.check_sources import choose_sources
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.rules.changes import FINE, SyncChange, SyncChangeKind, report_changes
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
-from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.changes import ABSENT, NOT_SEEN, SyncChange, SyncChangeKind
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, SyncSeverity
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
-from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult, SyncResult
+from hsmctl.sync.rules.result import SyncResult
 from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.watch import Watch
 
 _NOT_CHECKED = "not checked"
-
-
-def evidence_changes(before: CoverageReport | None, after: CoverageReport) -> tuple[SyncChange, ...]:
-    """Return how a cluster's verdict and findings changed since the previous check.
-
-    For a first check, where `before` is None, return the verdict and every finding.
-    """
-    return tuple(_iter_evidence_changes(before, after))
-
-
-def _iter_evidence_changes(before: CoverageReport | None, after: CoverageReport) -> Iterator[SyncChange]:
-    """Yield a change of the verdict, then one for each finding that appeared, changed or went away.
-
-    An unchanged verdict is yielded too if it now leaves out the keys of other crypto users than before. A finding's
-    identity is its kind, its name, and a key reference or user that tells equal names apart.
-    """
-    old_verdict = None if before is None else str(before.verdict)
-    if old_verdict != after.verdict or (before and _unlisted_users(before) != _unlisted_users(after)):
-        yield SyncChange(
-            kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.summary
-        )
-    old_findings = _findings_by_identity(before)
-    new_findings = _findings_by_identity(after)
-    for identity in {**old_findings, **new_findings}:
-        old_finding = old_findings.get(identity)
-        new_finding = new_findings.get(identity)
-        if old_finding and new_finding and _is_unchanged(old_finding, new_finding):
-            continue
-        kind, name, _ = identity
-        yield SyncChange(
-            kind=SyncChangeKind.FINDING,
-            subject=f"{kind} {name}",
-            before=_state(old_finding),
-            after=_state(new_finding),
-            says=_finding_sentence(new_finding),
-        )
-
-
-def _unlisted_users(report: CoverageReport) -> list[str]:
-    """Return the crypto users whose keys the check did not list."""
-    return [other.user for other in report.evidence.unlisted]
-
-
-def _is_unchanged(old: SyncFinding, new: SyncFinding) -> bool:
-    """Return whether a finding is the same as in the previous check.
-
-    For counts that differ only the HSMs are compared, because on a busy cluster the numbers change at every check.
-    """
-    if old.kind is EvidenceKind.COUNT and old.hsms:
-        return (old.severity, old.hsms) == (new.severity, new.hsms)
-    return (old.severity, old.sentence) == (new.severity, new.sentence)
-
-
-def _findings_by_identity(report: CoverageReport | None) -> dict[tuple[str, str, str], SyncFinding]:
-    if report is None:
-        return {}
-    return {finding.identity: finding for finding in report.findings}
-
-
-def _state(finding: SyncFinding | None) -> str:
-    """Return the severity of a finding, or `fine` if there is none."""
-    return finding.severity if finding else FINE
-
-
-def _finding_sentence(finding: SyncFinding | None) -> str:
-    if finding is None:
-        return ""
-    if fix := str(finding.fix):
-        return f"{finding.sentence}, next: " + fix
-    return finding.sentence
-
-
-def _result_changes(before: SyncResult | None, after: SyncResult) -> tuple[SyncChange, ...]:
-    """Return the changes since the previous check, which has read the same sources."""
-    if isinstance(after, EvidenceResult):
-        return evidence_changes(before.report if isinstance(before, EvidenceResult) else None, after.report)
-    return _comparison_changes(before if isinstance(before, ComparisonResult) else None, after)
-
-
-def _comparison_changes(before: ComparisonResult | None, after: ComparisonResult) -> tuple[SyncChange, ...]:
-    """Return the changes of a comparison of replicas, and then those of the clusters behind them.
-
-    A token can stand for a whole cluster, whose HSMs the comparison cannot tell apart. `clusters` has the
-    `CoverageReport` of each such cluster that was checked too; the subject of its changes begins with the cluster's id.
-    If an error kept clusters from being read (`clusters_error`), it gives the verdict unknown, but not again while it
-    stays the same.
-    """
-    all_changes = list(report_changes(before.report if before else None, after.report))
-    earlier_reports = {result.cluster.cluster_id: result.report for result in before.clusters} if before else {}
-    for result in after.clusters:
-        cluster_id = result.cluster.cluster_id
-        cluster_changes = evidence_changes(earlier_reports.get(cluster_id), result.report)
-        all_changes += [replace(change, subject=f"{cluster_id} {change.subject}".strip()) for change in cluster_changes]
-    error = after.clusters_error
-    earlier_error = before.clusters_error if before else None
-    if error and str(error) != str(earlier_error):
-        says = f"unknown: the cluster's own evidence was not read: {error}"
-        unknown = SyncVerdict.UNKNOWN
-        all_changes.append(
-            SyncChange(kind=SyncChangeKind.VERDICT, subject="clusters", before=None, after=unknown, says=says)
-        )
-    return tuple(all_changes)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -238,7 +131,7 @@ def repeat_check(
         every: The seconds between the starts of two checks.
         count: The number of checks; None to go on for ever.
     """
-    before: SyncResult | None = None
+    watch = Watch()
     last_error = ""
     while count is None or count > 0:
         began = clock.monotonic()
@@ -250,12 +143,11 @@ def repeat_check(
                 yield error, ()
             last_error = str(error)
         else:
-            round_changes = _result_changes(before, result)
+            round_changes = watch.changes(result)
             if last_error:
                 round_changes = _with_end_of_outage(round_changes, result)
             last_error = ""
             yield result, round_changes
-            before = result
         if count is not None:
             count -= 1
         if count != 0:
@@ -264,7 +156,7 @@ def repeat_check(
 
 def _with_end_of_outage(round_changes: Sequence[SyncChange], result: SyncResult) -> tuple[SyncChange, ...]:
     """Return the changes of the first check after an error: all its verdicts, then its other changes."""
-    verdicts = [change for change in _result_changes(None, result) if change.kind == SyncChangeKind.VERDICT]
+    verdicts = [change for change in Watch().changes(result) if change.kind == SyncChangeKind.VERDICT]
     other_changes = [change for change in round_changes if change.kind != SyncChangeKind.VERDICT]
     return *(replace(verdict, before=_NOT_CHECKED) for verdict in verdicts), *other_changes
 
@@ -327,19 +219,14 @@ def _details_cell(row: ChangeRow) -> str:
 
 
 def _mark(row: ChangeRow) -> Mark:
-    """Return the status symbol for a row's new state.
-
-    A verdict, a finding's severity, and a key's state on one replica (a `Cell`, such as missing) have their own
-    symbols. A failed check gets a warning, and so does a key that no replica lists any more: it is "absent", or "not
-    seen" while some replica is unreadable. Any other state, such as fine, gets the tick `REPORTED`.
-    """
+    """Return the status symbol for a row's new state."""
     if row.kind == SyncChangeKind.VERDICT:
         return SyncVerdict(row.after).mark
     if row.kind == SyncChangeKind.FINDING and row.after in tuple(SyncSeverity):
         return SyncSeverity(row.after).mark
     if row.after in tuple(Cell):
         return Cell(row.after).mark
-    if row.after in ("absent", "not seen", _NOT_CHECKED):
+    if row.after in (ABSENT, NOT_SEEN, _NOT_CHECKED):
         return Mark.ATTENTION
     return Mark.REPORTED
 

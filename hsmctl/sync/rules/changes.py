@@ -13,12 +13,15 @@ from enum import StrEnum
 from hsmctl.base.evidence import Failed
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.result import ComparisonResult
 from hsmctl.token.rules.key import Identity
 
 FINE = "fine"
 """The state of a key without a difference."""
 ABSENT = "absent"
 """The state of a key that no replica holds, and of a replica that was not read."""
+NOT_SEEN = "not seen"
+"""The state of something that an earlier check has reported, and this one could not judge."""
 
 
 class SyncChangeKind(StrEnum):
@@ -28,7 +31,7 @@ class SyncChangeKind(StrEnum):
     REPLICA = "replica"
     KEY = "key"
     FINDING = "finding"
-    """A finding about a real cluster, which is judged by reports and not compared. Only the command makes these."""
+    """A finding about a real cluster, which is judged by reports and not compared."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,17 +50,54 @@ class SyncChange:
     """Details as a sentence; may be empty."""
 
 
-def report_changes(before: Report | None, after: Report) -> tuple[SyncChange, ...]:
-    """Return the changes since the previous check. For a first check, return the verdict and every difference."""
-    return (*_verdict_changes(before, after), *_replica_changes(before, after), *_key_changes(before, after))
+class ComparisonWatch:
+    """Follows the comparisons of the same replicas."""
 
+    def __init__(self) -> None:
+        self._verdict: str | None = None
+        self._report: Report | None = None
+        self._cells: dict[tuple[Identity, str], str] = {}
+        """The last reported state of each key that is not known to be fine on a replica."""
 
-def _verdict_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    old_verdict = None if before is None else str(before.verdict)
-    if old_verdict != after.verdict:
-        yield SyncChange(
-            kind=SyncChangeKind.VERDICT, subject="", before=old_verdict, after=after.verdict, says=after.words
-        )
+    def changes(self, result: ComparisonResult) -> tuple[SyncChange, ...]:
+        """Return the changes since the previous check. For a first check, return the verdict and every difference."""
+        changes = []
+        if result.verdict != self._verdict:
+            changes.append(
+                SyncChange(
+                    kind=SyncChangeKind.VERDICT,
+                    subject="",
+                    before=self._verdict,
+                    after=result.verdict,
+                    says=result.says,
+                )
+            )
+        changes += _replica_changes(self._report, result.report)
+        if self._report:
+            changes += _added_and_removed_keys(self._report, result.report)
+        changes += self._cell_changes(result.report)
+        self._verdict = result.verdict
+        self._report = result.report
+        return tuple(changes)
+
+    def _cell_changes(self, report: Report) -> Iterator[SyncChange]:
+        """Yield each new state of a key on a replica. As for an open problem, "fine" needs every replica's answer.
+
+        A key or replica that has left is reported only as that.
+        """
+        wrong_cells = _wrong_cells(report)
+        listed_keys = {row.identity for row in report.rows}
+        replicas = _replica_states(report)
+        for key_on_replica in {**self._cells, **wrong_cells}:
+            identity, replica = key_on_replica
+            before = self._cells.pop(key_on_replica, FINE)
+            after = wrong_cells.get(key_on_replica, NOT_SEEN if report.unreadable else FINE)
+            if after != FINE:
+                self._cells[key_on_replica] = after
+            if before != after and identity in listed_keys and replica in replicas:
+                yield SyncChange(
+                    kind=SyncChangeKind.KEY, subject=_title(identity), replica=replica, before=before, after=after
+                )
 
 
 def _replica_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
@@ -74,27 +114,6 @@ def _replica_changes(before: Report | None, after: Report) -> Iterator[SyncChang
             yield SyncChange(kind=SyncChangeKind.REPLICA, subject=name, before=old_state, after=new_state, says=says)
 
 
-def _key_changes(before: Report | None, after: Report) -> Iterator[SyncChange]:
-    """Yield a change for each key that was added or removed, or whose state on a replica has changed.
-
-    For example, a key goes from "missing" to "fine" on hsm-a once it has been copied there. A key that has no row any
-    more is reported only as removed, because it would otherwise seem to have become fine.
-    """
-    if before is not None:
-        yield from _added_and_removed_keys(before, after)
-    old_cells = _wrong_cells(before) if before else {}
-    new_cells = _wrong_cells(after)
-    listed_keys = {row.identity for row in after.rows}
-    for key_on_replica in {**old_cells, **new_cells}:
-        identity, replica = key_on_replica
-        old_state = old_cells.get(key_on_replica, FINE)
-        new_state = new_cells.get(key_on_replica, FINE)
-        if old_state != new_state and identity in listed_keys:
-            yield SyncChange(
-                kind=SyncChangeKind.KEY, subject=_title(identity), replica=replica, before=old_state, after=new_state
-            )
-
-
 def _added_and_removed_keys(before: Report, after: Report) -> Iterator[SyncChange]:
     """Yield the keys that are new, or no longer listed.
 
@@ -104,7 +123,7 @@ def _added_and_removed_keys(before: Report, after: Report) -> Iterator[SyncChang
     new_keys = {row.identity for row in after.rows}
     for identity in sorted(new_keys - old_keys):
         yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(identity), before=ABSENT, after="listed")
-    unlisted_state = "not seen" if after.unreadable else ABSENT
+    unlisted_state = NOT_SEEN if after.unreadable or after.unread_keys else ABSENT
     for identity in sorted(old_keys - new_keys):
         yield SyncChange(kind=SyncChangeKind.KEY, subject=_title(identity), before="listed", after=unlisted_state)
 

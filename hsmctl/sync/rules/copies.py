@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.replicas.compared_key import ComparedKey
+from hsmctl.sync.rules.replicas.compared_key import UNSETTLED, ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import LIBRARY_FILE, Replica
@@ -33,7 +33,9 @@ def tokens_to_count(replicas: Sequence[Replica], min_copies: int) -> list[Replic
     return [replica for replica in replicas if _is_cluster_token(replica)]
 
 
-def find_scarce_keys(report: Report, min_copies: int, clusters: Sequence[CoverageReport] = ()) -> tuple[ScarceKey, ...]:
+def find_scarce_keys(
+    report: Report, min_copies: int, clusters: Sequence[CoverageReport] = (), *, awaits_copies: bool = False
+) -> tuple[ScarceKey, ...]:
     """Return the keys with fewer than `min_copies` copies; none if that is 0.
 
     The token of one of the `clusters` counts once for each HSM that has the key: the cluster's ACTIVE and DEGRADED HSMs
@@ -42,15 +44,22 @@ def find_scarce_keys(report: Report, min_copies: int, clusters: Sequence[Coverag
     Args:
         report: The comparison of the replicas.
         clusters: The results of checking the clusters behind the `tokens_to_count`.
+        awaits_copies: Whether a key that is being copied counts with the copies that it is about to get.
     """
     if not min_copies:
         return ()
-    lacking_hsms = {cluster.evidence.cluster_id: _lacking_hsms(cluster) for cluster in clusters}
+    lacking_hsms = {
+        cluster.evidence.cluster_id: _lacking_hsms(cluster, awaits_copies=awaits_copies) for cluster in clusters
+    }
     hsm_counts = {cluster.evidence.cluster_id: cluster.evidence.members for cluster in clusters}
     replicas = [reading.replica for reading in report.readings]
     scarce_keys = []
     for row in report.rows:
-        holders = [_holder_name(replica) for index, replica in enumerate(replicas) if _has_copy(row, index)]
+        holders = [
+            _holder_name(replica)
+            for index, replica in enumerate(replicas)
+            if _has_copy(row, index) or (awaits_copies and row.cells[index] in UNSETTLED)
+        ]
         class_and_label = (row.identity.object_class, row.identity.label)
         copies = 0
         for holder in set(holders):
@@ -90,7 +99,7 @@ def _holder_name(replica: Replica) -> str:
     return replica.name
 
 
-def _lacking_hsms(cluster: CoverageReport) -> Mapping[tuple[str, bytes], int]:
+def _lacking_hsms(cluster: CoverageReport, *, awaits_copies: bool) -> Mapping[tuple[str, bytes], int]:
     """Return, by class and label, how many HSMs at least lack each key that is not on all of them.
 
     cloudhsm-cli says only that a key is incomplete (`missing_keys`). The report's finding about the key, which is
@@ -99,8 +108,9 @@ def _lacking_hsms(cluster: CoverageReport) -> Mapping[tuple[str, bytes], int]:
     lacking_count_by_reference = {
         reference: len(finding.hsms) for finding in cluster.findings for reference in finding.references
     }
+    keys = cluster.evidence.overdue_keys if awaits_copies else cluster.evidence.missing_keys
     return {
         (key.object_class, key.label.encode(errors="surrogateescape")): lacking_count_by_reference.get(key.reference)
         or 1
-        for key in cluster.evidence.missing_keys
+        for key in keys
     }

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Ok
-from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
+from hsmctl.state.rules.past_check import PASSING_VERDICTS, Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.sync.rules.evidence.cluster_evidence import COPYING
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, UNSETTLED
@@ -38,7 +38,7 @@ class HistorySummary:
     open_since: datetime | None
     """When the current problem began; None if there is none."""
     healed: tuple[timedelta, ...]
-    """How long each ended problem lasted, from its first check to the next that passed; shortest first."""
+    """How long each ended problem lasted, from its first check to the one that resolved it; shortest first."""
     flapping: tuple[tuple[str, int], ...]
     """Keys that became wrong more than once, with the number of times, most first."""
 
@@ -63,7 +63,7 @@ def history_scope(report: Report) -> str:
 def with_exit_code(check: PastCheck, code: ExitCode) -> PastCheck:
     """Return a history entry with the final exit code. A check that has missed a requirement has not passed."""
     verdict = check.verdict
-    if check.passed and code is not ExitCode.OK:
+    if verdict in PASSING_VERDICTS and code is not ExitCode.OK:
         verdict = SyncVerdict.NOT_IN_SYNC if code is ExitCode.NO else SyncVerdict.INCOMPLETE
     return replace(check, verdict=verdict, exit=code)
 
@@ -116,7 +116,7 @@ def summarize_checks(checks: Sequence[PastCheck]) -> HistorySummary:
     began: datetime | None = None
     durations = []
     for check in checks:
-        if not check.passed:
+        if check.leaves_problem or check.is_alarm:
             began = began or check.at
         elif began is not None:
             durations.append(check.at - began)
@@ -184,5 +184,8 @@ def _flapping_keys(checks: Sequence[PastCheck]) -> Iterator[tuple[str, int]]:
     for check in checks:
         wrong_now = frozenset(problem.identity for problem in check.troubles)
         times_wrong.update(wrong_now - wrong_before)
+        has_read_all = bool(check.replicas) and all(replica.keys is not None for replica in check.replicas)
+        if check.leaves_problem and not has_read_all:
+            wrong_now |= wrong_before
         wrong_before = wrong_now
     yield from ((str(identity), times) for identity, times in times_wrong.most_common() if times > 1)

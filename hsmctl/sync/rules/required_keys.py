@@ -22,6 +22,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection, config_set_in
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.observation import COUNTED_KEYS, UNATTRIBUTED_KEYS, Observation, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     NO_COUNTS,
@@ -51,12 +52,36 @@ class RequiredUsers:
     """The users whose keys may be compared by count alone."""
     section: ClusterSection | None = None
     """The cluster's section of the settings, which suggested commands change; None for the context itself."""
+    is_only_counted: bool = False
+    """Whether nothing can list the cluster's keys, and its setting `count_only` accepts that."""
 
     @classmethod
     def of(cls, checked_users: Collection[str], count_only_users: Collection[str]) -> RequiredUsers:
         """Build the requirement from the settings. The user of KMS is accepted without a setting."""
         named = frozenset(user.lower() for user in checked_users if user)
         return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
+
+
+def key_checks(observations: Sequence[Observation]) -> list[Observation]:
+    """Return the sync checks that saw, on every HSM, the keys of all users that they tried; newest first."""
+    checks = (observation for observation in reversed(observations) if observation.verdict)
+    return [check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}]
+
+
+def last_sufficient_check(observations: Sequence[Observation], required: RequiredUsers) -> Observation | None:
+    """Return the newest sync check that has listed the keys of every required user, or None.
+
+    A later check with fewer passwords changes nothing. But if one with the same passwords had to leave keys out, the
+    cluster has a new owner of keys, and the earlier check is no longer enough.
+    """
+    insufficient_listings: list[set[Subject]] = []
+    for check in key_checks(observations):
+        listing = {subject for subject in check.scope.subjects if subject.topic is Topic.KEYS}
+        if unaccepted_users(check.unlisted_users, required.accepted):
+            insufficient_listings.append(listing)
+        elif listing.issuperset(map(keys_of, required.named)) and not any(map(listing.issubset, insufficient_listings)):
+            return check
+    return None
 
 
 def user_failures(listing: ClusterKeyListing) -> list[str]:
@@ -131,12 +156,11 @@ def _gap_finding(says: str) -> SyncFinding:
 def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageReport:
     """Return the report as incomplete if required keys were not listed. One that fails anyway is unchanged.
 
-    Nothing has to be listed if all crypto users are accepted and AWS has key counts to compare instead
-    (`are_counts_enough`). If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding
-    can name the users. Keys that are only counted need the count of every HSM.
+    Nothing has to be listed if all keys may be compared by count. Those keys need the count of every HSM that is not
+    new. If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding can name users.
     """
     evidence = report.evidence
-    if evidence.are_counts_enough:
+    if required.is_only_counted or evidence.needs_no_login:
         return report
     scope = evidence.key_scope
     if scope is None and any(not other.accepted for other in evidence.unlisted):
@@ -169,16 +193,14 @@ def offer_counting(report: CoverageReport, section: ClusterSection) -> CoverageR
     return replace(report, findings=(replace(worst_finding, steps=(*worst_finding.steps, step)), *other_findings))
 
 
-def settled_exit(report: CoverageReport) -> ExitCode:
-    """Return the exit code, ignoring keys that are being copied and counts that cannot be compared yet.
+def only_needs_time(finding: SyncFinding) -> bool:
+    """Return whether something that a check could not judge is a key being copied, or counts that are too young."""
+    return finding.cause == COPYING or (finding.kind is EvidenceKind.COUNT and finding.cause != NO_COUNTS)
 
-    So an INCOMPLETE report is OK if all its problems are of those two kinds. Any other report keeps its exit code.
-    """
-    only_needs_time = all(
-        problem.cause == COPYING or (problem.kind is EvidenceKind.COUNT and problem.cause != NO_COUNTS)
-        for problem in report.problems
-    )
-    if report.verdict is SyncVerdict.INCOMPLETE and only_needs_time:
+
+def settled_exit(report: CoverageReport) -> ExitCode:
+    """Return the exit code, ignoring what only needs time."""
+    if report.verdict is SyncVerdict.INCOMPLETE and all(map(only_needs_time, report.problems)):
         return ExitCode.OK
     return report.exit_code
 

@@ -9,12 +9,13 @@ The keys that a check covers are its *scope*.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.text_format import pluralize, user_names
+from hsmctl.state.rules.observation import StoredFinding, Subject, Topic
 from hsmctl.sync.rules.copies import ScarceKey, find_scarce_keys, tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -24,6 +25,8 @@ from hsmctl.sync.rules.request import Requirements
 from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, listing_gap, require_keys, settled_exit
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import Replica
+
+_PARTIAL_SCOPE = "The check cannot show that it saw every object, which --require-scope full demands"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +38,8 @@ class EvidenceResult:
     """The levels of evidence that the check tried to read."""
     report: CoverageReport
     exit_code: ExitCode
+    leaves_problem: bool = False
+    """Whether the cluster has a problem after this check, whatever the options require."""
     not_read: HsmctlError | None = None
     """Why the HSMs could not be read one by one, if `--via each-hsm` fell back to this result."""
 
@@ -105,19 +110,33 @@ def evidence_result(
 ) -> EvidenceResult:
     """Return the result of a cluster's evidence under these requirements.
 
-    With `--require-keys` (`listed_keys`), the check is incomplete unless the `required` crypto users listed their keys,
-    but keys that are only being copied pass. With `--require-scope` (`full_scope`), a check that passes becomes PARTIAL
-    unless it saw every key on every HSM.
+    An unmet requirement becomes a finding of this result alone; the stored observation does not have it.
     """
     code = report.exit_code
+    leaves_problem = settled_exit(report) is not ExitCode.OK or has_sync_problem(report.unresolved, required)
     if report.parking:  # a parked cluster has no HSM, so no keys to list
         requirements = Requirements()
     if requirements.listed_keys:
         report = require_keys(report, required)
         code = settled_exit(report)
     if requirements.full_scope and not report.full_scope and code is ExitCode.OK:
-        code = ExitCode.PARTIAL
-    return EvidenceResult(cluster=cluster, levels=levels, report=report, exit_code=code)
+        level = EvidenceLevel.LOGIN
+        unmet = SyncFinding(
+            EvidenceKind.COUNT, "scope", report.scope, SyncSeverity.UNSEEN, level, headline=_PARTIAL_SCOPE
+        )
+        report = replace(report, findings=(unmet, *report.findings), verdict=SyncVerdict.INCOMPLETE)
+        code = report.exit_code
+    return EvidenceResult(cluster=cluster, levels=levels, report=report, exit_code=code, leaves_problem=leaves_problem)
+
+
+def has_sync_problem(unresolved: Iterable[StoredFinding], required: RequiredUsers) -> bool:
+    """Return whether one of a cluster's open problems is for a sync check to resolve, and not just a new key."""
+    topics = {Topic.KEYS, Topic.USERS, Topic.POLICIES, Topic.ENFORCEMENT, Topic.TOKENS}
+    if not required.is_only_counted:
+        topics |= {Topic.LOGIN, Topic.CHECK}
+    needless_logins = {Subject(Topic.LOGIN, user) for user in required.accepted}
+    subjects = {finding.subject for finding in unresolved if not finding.is_new} - needless_logins
+    return any(subject.topic in topics for subject in subjects)
 
 
 def comparison_result(report: Report, vanished: Sequence[SyncFinding] = ()) -> ComparisonResult:
@@ -159,9 +178,6 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     A key that is missing, changed or has too few copies gives the exit code NO. It gives only PARTIAL if a replica or
     some of its objects could not be read, because the key may be there. Sentences about such keys are put before the
     result's own.
-
-    Two requirements make a passing check PARTIAL without adding a sentence: `proved`, if some keys were not verified
-    cryptographically on every replica, and `full_scope`, if a replica may have objects that the check could not see.
     """
     report = result.report
     missing_key_exit_code = ExitCode.NO if result.has_whole_listings else ExitCode.PARTIAL
@@ -170,16 +186,20 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     counts_hsms = bool(tokens_to_count(result.replicas, requirements.copies))
     if requirements.copies and not (counts_hsms and result.clusters_error):
         clusters = [cluster.report for cluster in result.clusters]
-        result = replace(result, scarce=find_scarce_keys(report, requirements.copies, clusters))
+        scarce = find_scarce_keys(report, requirements.copies, clusters, awaits_copies=requirements.listed_keys)
+        result = replace(result, scarce=scarce)
         if result.scarce:
             says = f"{pluralize(len(result.scarce), 'key')} with fewer than {requirements.copies} copies"
             result = _add_failure(result, [says], missing_key_exit_code)
-        elif counts_hsms and result.exit_code is ExitCode.OK:
+        elif counts_hsms and result.exit_code is ExitCode.OK and result.verdict is not SyncVerdict.INCOMPLETE:
             result = replace(result, says=f"No key has fewer than {requirements.copies} copies. {result.says}")
-    lacks_proof = requirements.proved and report.unproven > 0
-    lacks_scope = requirements.full_scope and not report.scope.full
-    if lacks_proof or lacks_scope:
-        return _add_failure(result, [], ExitCode.PARTIAL)
+    if result.exit_code is not ExitCode.OK:
+        return result
+    if requirements.proved and report.unproven:
+        says = f"Could not verify {pluralize(report.unproven, 'key')}, which --require proved demands"
+        return _add_failure(result, [says], ExitCode.PARTIAL)
+    if requirements.full_scope and not report.scope.full:
+        return _add_failure(result, [_PARTIAL_SCOPE], ExitCode.PARTIAL)
     return result
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
 from typing import Any
@@ -38,8 +38,6 @@ from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
 
-FIRST_METRICS = timedelta(minutes=30)
-"""The time that an HSM gets from its request to its first values in CloudWatch."""
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
 READING_FAILED = "reading_failed"
@@ -152,11 +150,6 @@ class Situation:
     def failed_hsms(self) -> list[Hsm]:
         """Return the degraded and unhealthy HSMs."""
         return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
-
-    @property
-    def new_hsm_ids(self) -> set[str]:
-        """Return the HSMs that hsmctl ordered so recently that they need not have metrics yet."""
-        return {purchase.hsm_id for purchase in self.actions.purchases if self.now - purchase.began <= FIRST_METRICS}
 
     @property
     def last_check(self) -> Observation | None:

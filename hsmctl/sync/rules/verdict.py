@@ -7,7 +7,7 @@ comparison of HSMs or tokens.
 from __future__ import annotations
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState, OpenScale
 
 
@@ -26,3 +26,13 @@ class SyncVerdict(OpenScale):
     """Everything that was compared agrees, but not every key was verified cryptographically."""
     IN_SYNC = "in sync", Mark.PROVED
     """Every key was verified cryptographically on every HSM or token. Only a direct comparison can find this."""
+
+
+def check_mark(verdict: str, code: int) -> Mark:
+    """Return the symbol of a check with this exit code, which includes what its options require."""
+    mark = SyncVerdict(verdict).mark
+    if code == ExitCode.OK:
+        return Mark.PENDING if verdict == SyncVerdict.INCOMPLETE else mark
+    if mark.tone is Tone.GOOD:
+        return Mark.BAD if code == ExitCode.NO else Mark.UNREADABLE
+    return mark

@@ -12,9 +12,9 @@ from hsmctl.screens.widgets.tinted import tinted
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
-from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.state.rules.past_check import PASSING_VERDICTS, PastCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceLevel, SyncFinding
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.sync.rules.verdict import check_mark
 
 _INFERRED = "inferred"
 _SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
@@ -122,7 +122,7 @@ def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
 
 
 def _result_word(check: PastCheck) -> str:
-    return "No differences" if check.passed else check.verdict.capitalize()
+    return "No differences" if check.verdict in PASSING_VERDICTS else check.verdict.capitalize()
 
 
 def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
@@ -135,7 +135,7 @@ def past_lines(past: Sequence[PastCheck], room: Size) -> Iterator[Spans]:
             since = f", {len(older) + 1:,} checks"
         if older and room.width > 60:
             since += f" since {older[-1].at:%m-%d %H:%M}"
-        mark = SyncVerdict(newest.verdict).mark
+        mark = check_mark(newest.verdict, newest.exit)
         yield (
             SPACE,
             sign(mark),

@@ -7,9 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.io.audit_log import AuditLogEntries
+from hsmctl.cluster.io.cloudtrail import CloudTrailEvents
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.status.io.cloudtrail import CloudTrailEvents
-from hsmctl.status.rules.timeline import CloudTrailEvent
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 
 WHEN = datetime(2026, 11, 23, 2, 0, tzinfo=UTC)
 ALICE = "arn:aws:sts::111122223333:assumed-role/admin/alice"

@@ -6,11 +6,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.sync.readings import key, reading, unreadable
 
-from hsmctl.sync.rules.changes import SyncChange, SyncChangeKind, report_changes
+from hsmctl.sync.rules.changes import ComparisonWatch, SyncChange, SyncChangeKind
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.difference import compare_sides
+from hsmctl.sync.rules.result import comparison_result
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
+
+
+def report_changes(*reports):
+    """The changes that the last of these successive reports brings."""
+    watch = ComparisonWatch()
+    return [watch.changes(comparison_result(report)) for report in reports if report][-1]
 
 
 def news(before: list[Reading] | None, after: list[Reading]) -> list[tuple[str, str, str, str | None, str]]:
@@ -32,6 +39,20 @@ def test_what_heals_is_told_like_what_breaks() -> None:
     broken = ("key", "db-kek (secret-key)", "b", "fine", "missing")
     assert broken in news(good, bad)
     assert ("key", "db-kek (secret-key)", "b", "missing", "fine") in news(bad, good)
+
+
+def test_a_difference_on_a_silent_replica_is_not_seen_until_that_answers() -> None:
+    lacking, silent, repaired = (
+        compare([reading("a", key()), b]) for b in (reading("b"), unreadable("b"), reading("b", key()))
+    )
+    assert report_changes(lacking, silent)[-1].after == "not seen"
+    assert report_changes(lacking, silent, silent) == ()
+    assert report_changes(lacking, silent, repaired)[-1].after == "fine"
+
+
+def test_a_key_is_not_fine_on_a_replica_that_has_left() -> None:
+    changes = news([reading("a", key()), reading("b")], [reading("a", key())])
+    assert "key" not in [kind for kind, *_ in changes]
 
 
 def test_keys_that_come_and_go_are_told_and_what_nobody_can_read_is_not_called_gone() -> None:

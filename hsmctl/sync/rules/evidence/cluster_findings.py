@@ -220,7 +220,7 @@ def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     listed only some users' keys, an HSM that has not published any count yet gets only a note, because it may be new.
     """
     is_listed = {KEY_METRIC: evidence.keys is not None, USER_METRIC: evidence.users is not None}
-    has_counted_keys = len(evidence.active) > 1 and not evidence.sees_every_key
+    has_counted_keys = evidence.keys is None or (len(evidence.active) > 1 and not evidence.sees_every_key)
     for metric in evidence.counts:
         hsm_ids = _hsms_without_count(evidence, metric)
         has_listing = evidence.reaches_all and is_listed.get(metric)
@@ -230,7 +230,7 @@ def _missing_count_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
         severity = SyncSeverity.UNSEEN
         if has_listing and not any(map(evidence.series.get(metric, {}).get, hsm_ids)):
             severity = SyncSeverity.NOTE
-        says = _not_published_sentence(hsm_ids)
+        says = f"{', '.join(hsm_ids)} did not publish the metric recently"
         headline = f"CloudWatch has no recent count of {COUNTED[metric]} for {', '.join(hsm_ids)}"
         level = EvidenceLevel.CONTROL
         yield SyncFinding(EvidenceKind.COUNT, metric, says, severity, level, headline=headline, cause=cause)
@@ -241,8 +241,11 @@ def _hsms_without_count(evidence: ClusterEvidence, metric: str) -> list[str]:
     return sorted({*evidence.active} - {*evidence.counts.get(metric, ()), *evidence.unhealthy})
 
 
-def _not_published_sentence(hsm_ids: Sequence[str]) -> str:
-    return f"{', '.join(hsm_ids)} did not publish the metric recently"
+def uncounted_hsms(finding: SyncFinding, evidence: ClusterEvidence) -> list[str]:
+    """Return the HSMs without a count, if the finding is about that. One about counts that differ names its HSMs."""
+    if finding.kind is not EvidenceKind.COUNT or finding.hsms:
+        return []
+    return _hsms_without_count(evidence, finding.name)
 
 
 def drop_needless_count_note(findings: Sequence[SyncFinding]) -> Sequence[SyncFinding]:
@@ -252,17 +255,10 @@ def drop_needless_count_note(findings: Sequence[SyncFinding]) -> Sequence[SyncFi
     return [finding for finding in findings if (finding.cause, finding.severity) != (NO_COUNTS, SyncSeverity.NOTE)]
 
 
-def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: set[str]) -> SyncFinding:
-    """Reword a finding about missing counts if all its HSMs have just joined.
-
-    Its severity stays, but `--require-keys` then waits for the counts instead of failing. Any other
-    finding is returned unchanged.
-
-    Args:
-        new_ids: The HSMs that were ordered so recently that they need not have metrics yet.
-    """
-    silent_ids = _hsms_without_count(evidence, finding.name)
-    if finding.says != _not_published_sentence(silent_ids) or not new_ids.issuperset(silent_ids):
+def explain_new_hsms(finding: SyncFinding, evidence: ClusterEvidence, new_ids: frozenset[str]) -> SyncFinding:
+    """Reword a finding about missing counts if all its HSMs are new. `--require-keys` then waits for the counts."""
+    silent_ids = uncounted_hsms(finding, evidence)
+    if not silent_ids or not new_ids.issuperset(silent_ids):
         return finding
     headline = f"{', '.join(silent_ids)} just joined; counts are not known yet"
     return replace(finding, headline=headline, cause="", effect="This is expected in the first half hour.")

@@ -18,7 +18,7 @@ from hsmctl.base.text_format import count_of_total, pluralize, user_names
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.cluster.rules.parking import Parking
-from hsmctl.state.rules.observation import Observation
+from hsmctl.state.rules.observation import Observation, StoredFinding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
@@ -81,8 +81,17 @@ class CoverageReport:
     """What the history stores of this check; None if the check only read counts."""
     certificate_notes: tuple[Observation, ...] = ()
     """What the history also stores about the trust anchors and the host's client certificate."""
+    arrival_notes: tuple[Observation, ...] = ()
+    """What it also stores if an HSM has joined."""
+    unresolved: tuple[StoredFinding, ...] = ()
+    """The cluster's open problems after this check, including those that it could not see."""
     parking: Parking | None = None
     """Set if the cluster was scaled to no HSMs, so that its keys exist only in a backup."""
+
+    @property
+    def notes(self) -> tuple[Observation, ...]:
+        """What the history stores beside the check's own observation."""
+        return *self.arrival_notes, *self.certificate_notes
 
     @property
     def smallest_gap(self) -> int:

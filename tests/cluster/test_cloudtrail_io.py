@@ -13,9 +13,9 @@ from support.world import with_clients
 
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.rules.audit_log import parse_audit_entry
 from hsmctl.lab.hsm_processes import HsmPlace
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.status.rules.timeline import audit_log_events
 
 HOUR = timedelta(hours=1)

@@ -17,8 +17,8 @@ from typing import Any
 
 from hsmctl.aws.control_plane import next_page_token, pages
 from hsmctl.aws.errors import aws_errors
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.connection import Connection, Service
-from hsmctl.status.rules.timeline import CloudTrailEvent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
