@@ -1,103 +1,144 @@
 """Finds out who made the changes that `posture diff` has found between two snapshots.
 
-This module searches each cluster's timeline, which merges CloudTrail and the audit logs, and CloudTrail's events of
-IAM. Somebody counts as an author only if their event names the changed object.
+Somebody counts as an author only if their event names the changed object, has succeeded, and is among those that
+`rules/snapshot_kinds.py` declares for this change.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime
 
+from hsmctl.access.actions import AccessAction
+from hsmctl.access.password_proofs import SETTING_ACTIONS
+from hsmctl.access.user_inputs import UserInputs
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.time_limit import seconds_left
+from hsmctl.change.rules.operation import StepRecord, operations
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
+from hsmctl.host.approval import AdminAccess
 from hsmctl.posture.io.iam import iam_trail
-from hsmctl.posture.rules.snapshot import ObjectKind, PostureSnapshot
-from hsmctl.posture.rules.snapshot_change import ChangeWord, SnapshotChange
-from hsmctl.status.rules.timeline import TimelineEvent
+from hsmctl.posture.rules.snapshot import PostureSnapshot
+from hsmctl.posture.rules.snapshot_change import AuthorSearch, SnapshotChange, author_searches
+from hsmctl.status.io.cloudtrail import AwsCloudTrail
+from hsmctl.status.rules.timeline import EventSource
 from hsmctl.status.timeline import HISTORY, Timelines
 
-_MOST_PRINCIPALS = 20
-"""The most IAM users and roles that are looked up. Each takes a request, and CloudTrail allows two a second."""
+_MOST_LOOKUPS = 20
+"""The most resources of one service that are looked up. Each takes a request, and CloudTrail allows two a second."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _AuthoredEvent:
+    """A successful event of any source."""
+
+    name: str
+    who: str
+    target: str
+    """The cluster or backup that it has changed, or the resource by which it was looked up."""
+    resources: tuple[str, ...] = ()
+
+    def fits(self, search: AuthorSearch) -> bool:
+        """Return whether it can have made the change."""
+        if self.name not in search.events:
+            return False
+        if self.target == search.scope:
+            return search.resource in ("", *self.resources)
+        return self.target == search.resource
 
 
 class ChangeAuthors(Service):
-    """Reads the timelines of clusters and the events of IAM."""
+    """Reads the journal, the timelines of clusters, and CloudTrail's events of single resources."""
 
     def find(
         self, changes: Sequence[SnapshotChange], before: PostureSnapshot, after: PostureSnapshot
     ) -> tuple[tuple[SnapshotChange, ...], tuple[str, ...]]:
         """Return the changes with their authors, and a line for each source that could not be read.
 
-        The search covers the time between the snapshots `before` and `after`, but at most the 90 days of CloudTrail's
-        history. An author that was not found is an empty text.
+        The search covers the time between the snapshots, but at most the 90 days of CloudTrail's history.
         """
         since = max(before.at, after.at - HISTORY)
-        clusters = dict.fromkeys(change.scope for change in changes if change.scope != after.account)
-        events, unread = self._read_events(clusters, since, after.at)
-        iam_authors, unread_iam = self._find_iam_authors(changes, since, after.at)
-        attributed = []
-        for change in changes:
-            # An object of the account, such as a key store, can be in the timeline of any cluster.
-            candidates = (event for cluster_id, event in events if change.scope in (cluster_id, after.account))
-            who = _join_callers(event.who for event in candidates if _is_about(event, change))
-            attributed.append(replace(change, who=iam_authors.get(change.name, who)))
-        return tuple(attributed), (*unread, *unread_iam)
-
-    def _read_events(
-        self, clusters: Iterable[str], since: datetime, until: datetime
-    ) -> tuple[list[tuple[str, TimelineEvent]], list[str]]:
-        """Return the successful events with their clusters, latest first, and the sources that could not be read."""
-        events: list[tuple[str, TimelineEvent]] = []
+        searches = author_searches(changes, before, after)
         unread: list[str] = []
-        for cluster_id in clusters:
+        sources = {"journal": self._journal_events(since, after.at)}
+        for search in searches:
+            if search.events and search.service:
+                resources = [other.resource for other in searches if other.service == search.service]
+                sources[f"events of {search.service}"] = self._resource_events(
+                    search.service, list(dict.fromkeys(resources)), since, after.at, unread
+                )
+            elif search.events:
+                sources[f"timeline of {search.scope}"] = self._cluster_events(search.scope, since, after.at, unread)
+        events: list[_AuthoredEvent] = []
+        for name, source in sources.items():
             try:
-                timeline = self.use(Timelines).collect(cluster_id, since, until, seconds_left())
+                events.extend(source)
             except HsmctlError as error:
-                unread.append(f"timeline of {cluster_id}: {error}")
+                unread.append(f"{name}: {error}")
+        attributed = (
+            replace(change, who=_join_authors([event.who for event in events if event.fits(search)]))
+            for change, search in zip(changes, searches, strict=True)
+        )
+        return tuple(attributed), tuple(unread)
+
+    def _journal_events(self, since: datetime, until: datetime) -> Iterator[_AuthoredEvent]:
+        """Yield the finished steps, latest first. They are known at once, whereas AWS's logs are minutes late."""
+        records = list(self.journal.records(since))
+        steps = {
+            (operation.operation_id, step.number): (operation, step)
+            for operation in operations(records)
+            for step in operation.steps
+        }
+        for record in reversed(records):
+            key = (record.get("operation"), record.get("number"))
+            if record["kind"] != "step-done" or key not in steps:
                 continue
-            events += [(cluster_id, event) for event in timeline.happenings if not event.failed]
-            unread += [
-                f"timeline of {cluster_id}, {source.name}: {source.error or source.remark}"
-                for source in timeline.unread
-            ]
-        return sorted(events, key=lambda entry: entry[1].at, reverse=True), unread
+            if since <= datetime.fromisoformat(str(record["at"])) <= until:
+                operation, step = steps[key]
+                person = str(record.get("sudo_user") or record.get("os_user") or "")
+                who = " as ".join(filter(None, (person, operation.caller)))
+                yield _AuthoredEvent(name=step.step.action, who=who, target=operation.target, resources=_named_by(step))
 
-    def _find_iam_authors(
-        self, changes: Sequence[SnapshotChange], since: datetime, until: datetime
-    ) -> tuple[Mapping[str, str], tuple[str, ...]]:
-        """Return the authors of changes to IAM users and roles by name, and the error that ended the search, if any.
+    def _cluster_events(
+        self, cluster_id: str, since: datetime, until: datetime, unread: list[str]
+    ) -> Iterator[_AuthoredEvent]:
+        """Yield the events of a cluster's timeline, latest first, and add its gaps to `unread`."""
+        timeline = self.use(Timelines).collect(cluster_id, since, until, seconds_left())
+        unread.extend(f"timeline of {cluster_id}, {gap.name}: {gap.error or gap.remark}" for gap in timeline.unread)
+        for event in reversed(timeline.happenings):
+            resources = (event.subject,) if event.source is EventSource.AUDIT else event.on
+            if not event.failed:
+                yield _AuthoredEvent(name=event.what, who=event.who, target=cluster_id, resources=resources)
 
-        An event that changes a group or a managed policy does not name the affected users and roles, so its author is
-        not found.
-        """
-        authors: dict[str, str] = {}
-        for name in [change.name for change in changes if change.kind == ObjectKind.PRINCIPAL][:_MOST_PRINCIPALS]:
-            try:
-                # The name has the form user/NAME or role/NAME, and CloudTrail knows only NAME.
-                events = self.use(iam_trail).resource_events(name.partition("/")[2], since, until).events
-            except HsmctlError as error:
-                return authors, (f"events of IAM: {error}",)
-            authors[name] = _join_callers(
-                event.who for event in events if event.service == "iam" and not (event.error or event.read_only)
-            )
-        return authors, ()
-
-
-def _is_about(event: TimelineEvent, change: SnapshotChange) -> bool:
-    """Return whether the event names the changed object. That both happened at once would prove nothing.
-
-    A network rule is named `GROUP DIRECTION PORTS PEER`. For it, the event must be about that security group, and must
-    modify rules, or authorize an added one, or revoke a removed one.
-    """
-    if change.kind == ObjectKind.NETWORK_RULE:
-        verb = "Authorize" if change.word is ChangeWord.ADDED else "Revoke"
-        return change.name.split()[0] in event.on and event.what.startswith((verb, "Modify"))
-    return change.name in event.on or change.name in event.says.replace(",", " ").split()
+    def _resource_events(
+        self, service: str, resources: Sequence[str], since: datetime, until: datetime, unread: list[str]
+    ) -> Iterator[_AuthoredEvent]:
+        """Yield a service's events about these resources, and add what was left out to `unread`."""
+        trail = self.use(iam_trail) if service == "iam" else self.use(AwsCloudTrail)
+        if len(resources) > _MOST_LOOKUPS:
+            unread.append(f"events of {service}: only {_MOST_LOOKUPS} of {len(resources)} resources were looked up")
+        for resource in resources[:_MOST_LOOKUPS]:
+            lookup = trail.resource_events(resource, since, until)
+            if lookup.cut:
+                unread.append(f"events of {resource}: there are too many, so the oldest were not read")
+            for event in lookup.events:
+                if event.service == service and not event.error:
+                    yield _AuthoredEvent(name=event.name, who=event.who, target=resource)
 
 
-def _join_callers(callers: Iterable[str]) -> str:
-    """Join all who changed an object with "or", because it is not known which of them made a certain change."""
-    return " or ".join(dict.fromkeys(filter(None, callers)))
+def _named_by(record: StepRecord) -> tuple[str, ...]:
+    """Return the names of what a step may have changed. The admin who changes another user is not among them."""
+    step = record.step
+    if step.action == AccessAction.REGISTER_APPROVER:
+        return (AdminAccess.of(step.inputs).admin,)
+    if step.action in (*SETTING_ACTIONS, AccessAction.DELETE_USER, ClusterAction.CREATE_ADMIN):
+        return (UserInputs.of(step.inputs).name,)
+    return (*step.inputs.values(), *record.found.values())
+
+
+def _join_authors(authors: Sequence[str]) -> str:
+    """Join all who can have made a change with "or". The journal's "PERSON as ARN" stands for CloudTrail's ARN too."""
+    with_person = {author.partition(" as ")[2] for author in authors}
+    return " or ".join(dict.fromkeys(author for author in authors if author and author not in with_person))

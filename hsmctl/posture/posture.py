@@ -401,13 +401,14 @@ class PostureChecks(Service):
         addresses = Registered(clients=endpoints.clients, hsms=()).prefixes(snapshot)
         hosts, _ = self.use(AdmittedHosts).find_in_exposure(cluster, exposure, collection, registered)
         rule_sources = (NetworkKind.SECURITY_GROUPS, NetworkKind.PREFIX_LISTS, NetworkKind.INTERFACES)
-        holes = [hole for hole in collection.unread if hole.kind in rule_sources and not hole.account]
+        holes = [hole for hole in collection.unread if not hole.account]
         return NetworkAccess(
             exposure=exposure,
             snapshot=snapshot,
             clients=addresses,
             hosts=tuple(self._with_registrations(hosts)),
-            unread=[f"{hole.action}: {hole.why}" for hole in holes],
+            unread=[f"{hole.action}: {hole.why}" for hole in holes if hole.kind in rule_sources],
+            unread_acls=[f"{hole.action}: {hole.why}" for hole in holes if hole.kind is NetworkKind.NETWORK_ACLS],
         )
 
     def _with_registrations(self, hosts: Sequence[AdmittedHost]) -> Iterator[UnregisteredHost]:

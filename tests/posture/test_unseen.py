@@ -6,7 +6,6 @@ import json
 import shlex
 from dataclasses import replace
 from datetime import timedelta
-from types import SimpleNamespace
 
 import jmespath
 import pytest
@@ -17,13 +16,9 @@ from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
-from hsmctl.posture.authors import ChangeAuthors
 from hsmctl.posture.rules.event_pattern import DELETIONS
 from hsmctl.posture.rules.identity import PolicyStatement, Principal, statements_of
 from hsmctl.posture.rules.records import EventWatch, Recipient
-from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
-from hsmctl.posture.rules.snapshot_change import differences
-from hsmctl.status.timeline import Timelines
 
 SECOND = "cluster-copy2345677"
 EVERYTHING = (PolicyStatement(allows=True, actions=("*",)),)
@@ -208,20 +203,6 @@ def test_a_listed_host_that_serves_another_cluster_fails_the_audit() -> None:
     assert SECOND in ran.out
 
 
-def test_the_author_of_a_change_is_sought_in_its_own_cluster() -> None:
-    def collect(cluster_id, *_):
-        event = SimpleNamespace(at=NOW, failed="", on=("app",), who=f"admin of {cluster_id}")
-        return SimpleNamespace(happenings=[event], unread=())
-
-    connection = World().hsmctl()
-    connection.outside[Timelines] = SimpleNamespace(collect=collect)
-    users = tuple(SnapshotObject(kind="user", name="app", scope=scope, values={}) for scope in (CLUSTER, SECOND))
-    before = PostureSnapshot(account="111122223333", region="eu-central-1", at=NOW, objects=users, unread=())
-    after = replace(before, objects=())
-    changes, _ = connection.use(ChangeAuthors).find(differences(before, after), before, after)
-    assert [change.who for change in changes] == [f"admin of {CLUSTER}", f"admin of {SECOND}"]
-
-
 @pytest.mark.parametrize(
     ("operations", "name"), [({"DeleteHsm"}, "cloudhsm-all-deletions"), (DELETIONS, "cloudhsm-deletions")]
 )
@@ -245,9 +226,10 @@ def test_the_same_denial_for_another_session_hides_no_new_network_rule(world, tm
     (baseline,) = (tmp_path / "posture").iterdir()
     document = json.loads(baseline.read_text())
     rule = {"kind": "network rule", "scope": CLUSTER}
+    cluster = {"kind": "cluster", "scope": CLUSTER, "name": CLUSTER, "values": {"security group": "sg-1"}}
     for name, objects in {"old": [], "new": [{**rule, "name": "sg-1 in 2223 0.0.0.0/0", "values": {}}]}.items():
         caller = f"arn:aws:sts::111122223333:assumed-role/auditor/{name}"
         why = f"ec2:GetManagedPrefixListEntries: User: {caller} is not authorized"
-        document["data"].update(objects=objects, unread=[{**rule, "why": why}])
+        document["data"].update(objects=[cluster, *objects], unread=[{**rule, "why": why}])
         (tmp_path / name).write_text(json.dumps(document))
     assert hsmctl(world, "posture", "diff", str(tmp_path / "old"), str(tmp_path / "new")).code == ExitCode.NO

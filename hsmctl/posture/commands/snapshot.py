@@ -22,7 +22,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import write_private
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import age, list_names, pluralize
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.cli.output import envelope
 from hsmctl.cli.parameters import Completed, OutputPath
 from hsmctl.cli.session import Session
@@ -33,8 +33,16 @@ from hsmctl.posture.authors import ChangeAuthors
 from hsmctl.posture.commands.check import posture_checks, posture_timeout
 from hsmctl.posture.io.snapshot_files import read_snapshot
 from hsmctl.posture.posture import PostureOptions
-from hsmctl.posture.rules.snapshot import PostureSnapshot, SnapshotObject
-from hsmctl.posture.rules.snapshot_change import SnapshotChange, describe_unread, differences, values_text
+from hsmctl.posture.rules.snapshot import PostureSnapshot
+from hsmctl.posture.rules.snapshot_change import (
+    SnapshotChange,
+    compared_topics,
+    describe_left_out,
+    describe_unread,
+    differences,
+    values_text,
+)
+from hsmctl.posture.rules.snapshot_kinds import SnapshotObject
 
 _SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
 """The kind of file that `--out` writes. It may replace only an earlier snapshot."""
@@ -51,6 +59,10 @@ class PostureDiff:
     """A line for each kind of objects that either snapshot could not read."""
     unread: tuple[str, ...]
     """A line for each log that could not be read in the search for the authors of the changes."""
+    compared: tuple[str, ...] = ()
+    """What both snapshots have read without a gap."""
+    left_out: tuple[str, ...] = ()
+    """A sentence for each part that only one snapshot covers, such as the security group of an added client."""
 
 
 @verb(
@@ -108,15 +120,23 @@ def diff(session: Session, old: Path | None, new: Path | None) -> int:
     if changes and new is None:
         changes, unread = session.connection.use(ChangeAuthors).find(changes, before, after)
     shown = PostureDiff(
-        since=before.at, until=after.at, changes=changes, not_compared=describe_unread(before, after), unread=unread
+        since=before.at,
+        until=after.at,
+        changes=changes,
+        not_compared=describe_unread(before, after),
+        unread=unread,
+        compared=compared_topics(before, after),
+        left_out=tuple(describe_left_out(before, after)),
     )
-    if left_out := sorted(cluster_id for cluster_id in after.cluster_ids if not before.covers(cluster_id)):
-        session.out.say(f"Left out {list_names(left_out)}, which the old snapshot does not cover")
     view = DIFF
     if not (before.cluster_ids or after.cluster_ids):
         view = DIFF.without_clusters(f"{after.region}, account {after.account}")
     if new is not None:
-        return session.show_local(view, shown, code=_exit_code(shown))
+        warnings = tuple[str, ...]()
+        if after.at < before.at:
+            in_order = Command("posture diff", str(new), str(old), cluster=None)
+            warnings = ("the first snapshot is the newer one, so every change is shown reversed; run " + in_order,)
+        return session.show_local(view, shown, code=_exit_code(shown), warnings=warnings)
     return session.show(view, shown, region=after.region, code=_exit_code(shown))
 
 
@@ -185,6 +205,9 @@ def _diff_lines(shown: PostureDiff, page: Page) -> Iterator[str]:
         )
         yield ""
         yield from table(columns, shown.changes, wide=page.wide, width=page.width)
+    if shown.compared and (page.wide or not shown.changes):
+        yield f"  Compared {', '.join(shown.compared)}."
+    yield from (f"  {sentence}." for sentence in shown.left_out)
     for says in shown.not_compared:
         yield f"{Mark.UNREADABLE.glyph} not compared: {says}"
     if page.wide:
@@ -200,9 +223,9 @@ def _diff_check(shown: PostureDiff) -> MonitoringResult:
     """Return the verdict for monitoring formats such as Nagios, with a case for each change."""
     levels = [_level(change) for change in shown.changes]
     level = max(levels, default=NagiosState.UNKNOWN if shown.not_compared else NagiosState.OK)
-    says = (
-        "; ".join(f"{change.kind} {change.name} {change.word}" for change in shown.changes[:5]) or "nothing has changed"
-    )
+    says = "; ".join(f"{change.kind} {change.name} {change.word}" for change in shown.changes[:5])
+    if not says:
+        says = f"nothing has changed in {', '.join(shown.compared) or 'what could be read'}"
     cases = [
         Case(
             labels={"kind": change.kind, "name": change.name, "scope": change.scope},

@@ -17,7 +17,7 @@ from typing import Any
 
 from hsmctl.aws.control_plane import pages, rows
 from hsmctl.aws.errors import aws_errors
-from hsmctl.base.errors import Conflict, Denied, HsmctlError
+from hsmctl.base.errors import Denied, HsmctlError, NotFound
 from hsmctl.cluster.io.metrics import NAMESPACE
 from hsmctl.connection import Service
 from hsmctl.posture.io.batches import read_in_batches
@@ -211,13 +211,13 @@ class AwsAccountRecords(Service):
                 yield EventWatch(name=row["Name"], operations=operations, recipients=recipients)
 
     def audit_log(self, cluster_id: str) -> AuditLogGroup:
-        """Return the log group of a cluster's audit logs. Raises Conflict if there is none."""
+        """Return the log group of a cluster's audit logs. Raises NotFound if there is none."""
         name = f"{_LOG_GROUP_PREFIX}{cluster_id}"
         with aws_errors("logs:DescribeLogGroups"):
             group_pages = pages(self._logs.describe_log_groups, logGroupNamePrefix=name)
             groups = [row for page in group_pages for row in page["logGroups"]]
         if not groups or groups[0]["logGroupName"] != name:
-            raise Conflict(
+            raise NotFound(
                 f"no log group {name}",
                 "CloudHSM has not delivered audit logs for this cluster",
                 SERVICE_ROLE,

@@ -80,6 +80,8 @@ class NetworkAccess:
     hosts: tuple[UnregisteredHost, ...] = ()
     unread: Sequence[str] = ()
     """Why rules of this account's security groups may be missing from `snapshot`."""
+    unread_acls: Sequence[str] = ()
+    """The same for its network ACLs."""
 
 
 KEY_COVERAGE = "key_coverage"

@@ -289,11 +289,8 @@ def access(principal: Principal, action: str) -> Access:
     refused, it is CONDITIONAL.
     """
     service = action.partition(":")[0]
-    # The third part of an ARN is its service; the padding makes a short pattern such as `*` match any.
     service_patterns = [
-        pattern
-        for pattern in granted_resource_patterns(principal, action)
-        if matches_wildcards(service, [*pattern.split(":"), "*", "*"][2])
+        pattern for pattern in granted_resource_patterns(principal, action) if fits_service(pattern, action)
     ]
     policies = [
         statements_covering(policy, action)
@@ -305,6 +302,12 @@ def access(principal: Principal, action: str) -> Access:
     resources = (Resource(_example_name(pattern)) for pattern in service_patterns)
     verdict = _evaluate(principal, action, resources, {**_EVERY_REQUEST, **caller_keys(principal)})
     return Access.YES if verdict else Access.CONDITIONAL
+
+
+def fits_service(pattern: str, action: str) -> bool:
+    """Return whether a resource pattern can match an ARN of the action's service."""
+    # The third part of an ARN is its service; the padding makes a short pattern such as `*` match any.
+    return matches_wildcards(action.partition(":")[0], [*pattern.split(":"), "*", "*"][2])
 
 
 def _can_allow(policy: Sequence[PolicyStatement]) -> bool:

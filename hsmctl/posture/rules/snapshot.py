@@ -4,7 +4,7 @@ The `_Source` tables say which function converts each fact.
 
 A snapshot lists the objects that matter for security, such as HSMs, users and trails, each with its values as text. It
 has no secrets and no keys. It also lists what could not be read, so that a missing object does not look deleted.
-Snapshots are stored in files, so the names of kinds and values must not change.
+`snapshot_kinds.py` declares the kinds and their values.
 """
 
 from __future__ import annotations
@@ -13,55 +13,29 @@ import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
+from functools import partial
 from hashlib import sha256
 from typing import Any
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.key_store import KeyStore
+from hsmctl.base.errors import NotFound
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.net.rules.acl import Acl, PortRange
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
-from hsmctl.posture.rules.iam_access import Access, access
+from hsmctl.posture.rules.iam_access import Access, access, fits_service, grants, statements_covering
 from hsmctl.posture.rules.iam_rules import CHANGE_ACTIONS, DELETE_ACTIONS, OPEN_PORT_ACTIONS, READ_SECRET_ACTIONS
-from hsmctl.posture.rules.identity import Principal
-from hsmctl.posture.rules.records import MetricAlarm, Trail
+from hsmctl.posture.rules.identity import PolicyStatement, Principal
+from hsmctl.posture.rules.log_rules import retention_text
+from hsmctl.posture.rules.records import AuditLogGroup, MetricAlarm, Trail
+from hsmctl.posture.rules.snapshot_kinds import SNAPSHOT_VERSION, ObjectKind, SnapshotObject
 from hsmctl.posture.rules.trail_rules import selects_changes
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS)
 """The IAM actions for which a snapshot records who may do them."""
-OPTIONAL_VALUES = ("selects CloudHSM", "fires at", "recipients", "trust policy", "certificate")
-"""The values that snapshots of 0.5.0 and earlier lack. They are compared only if both snapshots have them."""
-
-
-class ObjectKind(StrEnum):
-    """The kinds of objects in a snapshot."""
-
-    CLUSTER = "cluster"
-    HSM = "HSM"
-    USER = "user"
-    APPROVALS = "approvals"
-    MTLS = "mTLS"
-    BACKUPS = "backups"
-    BACKUP = "backup"
-    NETWORK_RULE = "network rule"
-    KEY_STORE = "KMS key store"
-    PRINCIPAL = "IAM principal"
-    TRAIL = "trail"
-    ALARM = "alarm"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SnapshotObject:
-    """One object in a snapshot, which is identified by its kind, name and scope."""
-
-    kind: str
-    name: str
-    scope: str
-    """The id of the cluster or account that the object belongs to."""
-    values: Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,6 +58,8 @@ class PostureSnapshot:
     unread: tuple[UnreadKind, ...]
     only_clusters: tuple[str, ...] = ()
     """The ids of the clusters to which it was limited; empty if it has all of the region."""
+    version: int = 1
+    """Says which kinds of objects were recorded; 1 in 0.6.0 and earlier."""
 
     @property
     def cluster_ids(self) -> set[str]:
@@ -98,11 +74,12 @@ class PostureSnapshot:
 def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> PostureSnapshot:
     """Return the snapshot of the facts about an account and its clusters."""
     scopes = [_ScopeFacts(account.account, account, _ACCOUNT_SOURCES)]
-    scopes += [_ScopeFacts(facts.cluster.cluster_id, facts, _CLUSTER_SOURCES) for facts in clusters]
+    scopes += [_ScopeFacts(facts.cluster.cluster_id, facts, _cluster_sources(facts.cluster)) for facts in clusters]
     return PostureSnapshot(
         account=account.account,
         region=account.region,
         at=account.at,
+        version=SNAPSHOT_VERSION,
         objects=tuple(item for scope in scopes for item in scope.objects()),
         unread=tuple(unread_kind for scope in scopes for unread_kind in scope.unread()),
     )
@@ -121,6 +98,8 @@ class _Source:
     kinds: Sequence[ObjectKind]
     objects: Callable[[Any], _RawObjects]
     """The function that gets the fact's value, and yields its objects."""
+    may_be_absent: bool = False
+    """Whether NotFound means that there is no such object, rather than that it could not be read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,12 +128,16 @@ class _ScopeFacts:
         for source in self.sources:
             fact = getattr(self.facts, source.fact)
             if isinstance(fact, Failed):
+                if source.may_be_absent and isinstance(fact.error, NotFound):
+                    continue
                 yield from (UnreadKind(kind=kind.value, scope=self.scope, why=str(fact.error)) for kind in source.kinds)
             elif isinstance(fact, Ok) and isinstance(fact.value, CoverageReport):
                 yield from _unread_policies(fact.value.evidence, self.scope)
             elif isinstance(fact, Ok) and isinstance(fact.value, NetworkAccess):
                 for why in dict.fromkeys(fact.value.unread):
                     yield UnreadKind(kind=ObjectKind.NETWORK_RULE.value, scope=self.scope, why=why)
+                for why in dict.fromkeys(fact.value.unread_acls):
+                    yield UnreadKind(kind=ObjectKind.ACL.value, scope=self.scope, why=why)
             elif isinstance(fact, Ok) and ObjectKind.TRAIL in source.kinds:
                 reasons = (f"{trail.name}: {trail.unread}" for trail in fact.value if trail.unread)
                 yield from (UnreadKind(kind=ObjectKind.TRAIL.value, scope=self.scope, why=why) for why in reasons)
@@ -217,24 +200,63 @@ def _backup_objects(sharing: BackupSharing) -> _RawObjects:
         yield ObjectKind.BACKUP, backup.backup_id, {"state": backup.state, "never expires": backup.never_expires}
 
 
-def _network_objects(network: NetworkAccess) -> _RawObjects:
+def _network_objects(cluster: Cluster, network: NetworkAccess) -> _RawObjects:
     for group in network.snapshot.groups.values():
         for direction, permissions in (("in", group.ingress), ("out", group.egress)):
             for permission in permissions:
                 yield from _network_rules(group.id, direction, permission)
+    yield from _interface_objects(cluster, network)
+    yield from _subnet_objects(cluster, network)
+
+
+def _interface_objects(cluster: Cluster, network: NetworkAccess) -> _RawObjects:
+    """Yield the interfaces of HSMs and clients whose security groups were all read."""
+    hsm_ids = {hsm.eni_id: hsm.hsm_id for hsm in cluster.hsms}
+    for interface in (network.snapshot.interfaces or {}).values():
+        if interface.group_ids and network.snapshot.groups.keys() >= set(interface.group_ids):
+            values = {"security groups": " ".join(sorted(interface.group_ids)), "HSM": hsm_ids.get(interface.id)}
+            yield ObjectKind.INTERFACE, interface.id, values
+
+
+def _subnet_objects(cluster: Cluster, network: NetworkAccess) -> _RawObjects:
+    """Yield the subnets of the cluster and of its registered clients, and their ACLs."""
+    subnet_ids = set(cluster.subnets.values())
+    for subnet in network.snapshot.subnets.values():
+        if any(cidr.overlaps(client) for cidr in subnet.cidrs for client in network.clients):
+            subnet_ids.add(subnet.id)
+    acls = {subnet_id: acl for subnet_id, acl in network.snapshot.acls.items() if subnet_id in subnet_ids}
+    for subnet_id, acl in acls.items():
+        yield ObjectKind.SUBNET, subnet_id, {"network ACL": acl.id}
+    for acl in dict.fromkeys(acls.values()):
+        yield ObjectKind.ACL, acl.id, dict(_acl_values(acl))
+
+
+def _acl_values(acl: Acl) -> Iterator[tuple[str, str]]:
+    for direction, rules in (("inbound", acl.ingress), ("outbound", acl.egress)):
+        for rule in rules:
+            effect = "allow" if rule.allow else "deny"
+            yield f"{direction} rule {rule.number}", f"{effect} {_ports_text(rule.ports)} {rule.cidr}"
+
+
+def _ports_text(ports: PortRange) -> str:
+    first, last = ports
+    return f"{first}" if first == last else f"{first}-{last}"
 
 
 def _network_rules(group_id: str, direction: str, permission: Permission) -> _RawObjects:
     """Yield an object for each address range and group of a rule, so that an added source is one change."""
-    first, last = permission.ports
-    ports = f"{first}" if first == last else f"{first}-{last}"
+    ports = _ports_text(permission.ports)
     for peer in (*map(str, permission.cidrs), *sorted(permission.group_ids)):
         yield ObjectKind.NETWORK_RULE, f"{group_id} {direction} {ports} {peer}", {}
 
 
+def _audit_log_objects(cluster: Cluster, group: AuditLogGroup) -> _RawObjects:
+    yield ObjectKind.AUDIT_LOG, f"/aws/cloudhsm/{cluster.cluster_id}", {"kept": retention_text(group.kept_days)}
+
+
 def _key_store_objects(stores: Sequence[KeyStore]) -> _RawObjects:
     for store in stores:
-        yield ObjectKind.KEY_STORE, store.name, {"state": store.state, "error": store.error}
+        yield ObjectKind.KEY_STORE, store.name, {"state": store.state, "error": store.error, "id": store.store_id}
 
 
 def _alarm_objects(alarms: Sequence[MetricAlarm]) -> _RawObjects:
@@ -256,9 +278,46 @@ def _principal_objects(principals: Sequence[Principal]) -> _RawObjects:
         allowed = {action: access(principal, action) for action in WATCHED_ACTIONS}
         values = {action: _ACCESS_TEXTS[level] for action, level in allowed.items() if level is not Access.NO}
         if values and principal.kind != "group":
+            actions = list(values)
+            values |= {f"{action} on": _granted_resources(principal, action) for action in actions}
+            values["restrictions"] = _restrictions_checksum(principal, actions)
             if principal.trust_policy:
                 values["trust policy"] = _checksum(principal.trust_policy)
             yield ObjectKind.PRINCIPAL, principal.name, values
+
+
+def _granted_resources(principal: Principal, action: str) -> str:
+    """Return the resources of the action's service on which the principal's policies allow it."""
+    patterns = set()
+    for statement in grants(principal, action):
+        if statement.not_resources:
+            patterns.add(f"(all but {' '.join(sorted(statement.not_resources))})")
+        else:
+            patterns.update(pattern for pattern in statement.resources if fits_service(pattern, action))
+    if "*" in patterns:
+        return "*"
+    return " ".join(sorted(patterns))
+
+
+def _restrictions_checksum(principal: Principal, actions: Sequence[str]) -> str:
+    """Return a checksum of the statements about the actions that a condition, a denial or a boundary narrows.
+
+    Their plain grants count too, because one of them can make a condition void. Empty if nothing is narrowed.
+    """
+    checksums = set()
+    for action in actions:
+        own = statements_covering(principal.statements_for_service(action.partition(":")[0]), action)
+        boundary = statements_covering(principal.boundary or (), action)
+        if boundary or any(statement.conditions or not statement.allows for statement in own):
+            checksums |= {f"{action} {_statement_checksum(statement)}" for statement in own}
+            checksums |= {f"{action} boundary {_statement_checksum(statement)}" for statement in boundary}
+    return _checksum(list(checksums)) if checksums else ""
+
+
+def _statement_checksum(statement: PolicyStatement) -> str:
+    conditions = {f"{condition.operator} {condition.key}": list(condition.values) for condition in statement.conditions}
+    resources = {"on": list(statement.resources), "not on": list(statement.not_resources)}
+    return _checksum({"allows": statement.allows, **resources, **conditions})
 
 
 def _checksum(document: object) -> str:
@@ -283,14 +342,18 @@ _ACCOUNT_SOURCES = (
     _Source("alarms", (ObjectKind.ALARM,), _alarm_objects),
     _Source("stores", (ObjectKind.KEY_STORE,), _key_store_objects),
 )
-_CLUSTER_SOURCES = (
-    _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster_objects),
-    _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policy_objects),
-    _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backup_objects),
-    _Source("network", (ObjectKind.NETWORK_RULE,), _network_objects),
-)
-FACTS = frozenset(source.fact for source in (*_ACCOUNT_SOURCES, *_CLUSTER_SOURCES))
+FACTS = frozenset({*(source.fact for source in _ACCOUNT_SOURCES), "policies", "sharing", "network", "audit_log"})
 """The names of the facts that must be read for a snapshot."""
+
+
+def _cluster_sources(cluster: Cluster) -> tuple[_Source, ...]:
+    return (
+        _Source("cluster", (ObjectKind.CLUSTER, ObjectKind.HSM), _cluster_objects),
+        _Source("policies", (ObjectKind.USER, ObjectKind.APPROVALS, ObjectKind.MTLS), _policy_objects),
+        _Source("sharing", (ObjectKind.BACKUPS, ObjectKind.BACKUP), _backup_objects),
+        _Source("network", (ObjectKind.NETWORK_RULE, ObjectKind.ACL), partial(_network_objects, cluster)),
+        _Source("audit_log", (ObjectKind.AUDIT_LOG,), partial(_audit_log_objects, cluster), may_be_absent=True),
+    )
 
 
 def _value_text(value: object) -> str:

@@ -6,20 +6,14 @@ An object is identified by its kind, its name and its scope, which is the id of 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from enum import StrEnum
+from fnmatch import fnmatchcase
 
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.posture.rules.snapshot import OPTIONAL_VALUES, ObjectKind, PostureSnapshot, SnapshotObject, UnreadKind
-
-
-class ChangeWord(StrEnum):
-    """What happened to an object."""
-
-    ADDED = "added"
-    REMOVED = "removed"
-    CHANGED = "changed"
+from hsmctl.base.text_format import list_names
+from hsmctl.posture.rules.snapshot import PostureSnapshot, UnreadKind
+from hsmctl.posture.rules.snapshot_kinds import KINDS, ChangeWord, KindScope, ObjectKind, SnapshotObject, declaration_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,24 +28,17 @@ class SnapshotChange:
     says: str
     """The values of an added or removed object, or the old and new values of a changed one."""
     who: str = ""
-    """Who made the change, according to CloudTrail and the audit logs; empty if that is unknown."""
+    """Who made the change, according to CloudTrail, the audit logs and the journal; empty if that is unknown."""
 
 
-_CRITICAL, _HIGH, _MEDIUM, _LOW = RuleSeverity
-_SEVERITIES: Mapping[str, Mapping[ChangeWord, RuleSeverity]] = {
-    ObjectKind.CLUSTER: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _HIGH},
-    ObjectKind.HSM: {ChangeWord.REMOVED: _HIGH},
-    ObjectKind.USER: dict.fromkeys(ChangeWord, _HIGH),
-    ObjectKind.APPROVALS: dict.fromkeys(ChangeWord, _HIGH),
-    ObjectKind.MTLS: dict.fromkeys(ChangeWord, _HIGH),
-    ObjectKind.BACKUPS: dict.fromkeys(ChangeWord, _CRITICAL),
-    ObjectKind.NETWORK_RULE: {ChangeWord.ADDED: _HIGH},
-    ObjectKind.KEY_STORE: dict.fromkeys(ChangeWord, _HIGH),
-    ObjectKind.PRINCIPAL: {ChangeWord.ADDED: _HIGH, ChangeWord.CHANGED: _HIGH, ChangeWord.REMOVED: _LOW},
-    ObjectKind.TRAIL: {ChangeWord.REMOVED: _CRITICAL, ChangeWord.CHANGED: _CRITICAL, ChangeWord.ADDED: _LOW},
-    ObjectKind.ALARM: {ChangeWord.ADDED: _LOW},
-}
-"""The severity of a change, by the kind of object. Every change that is not listed is medium."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AuthorSearch:
+    """The events that can have made one change; `KindDeclaration` explains `resource` and `service`."""
+
+    events: frozenset[str]
+    scope: str
+    resource: str
+    service: str
 
 
 def differences(old: PostureSnapshot, new: PostureSnapshot) -> tuple[SnapshotChange, ...]:
@@ -73,7 +60,7 @@ def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ..
     lines = [
         f"{unread.kind} of {unread.scope}: {unread.why}"
         for unread in (*old.unread, *new.unread)
-        if old.covers(unread.scope)
+        if old.covers(unread.scope) and _is_recorded(unread.kind, old, new)
     ]
     lines += [
         f"{cluster_id}: the new snapshot does not cover it"
@@ -83,16 +70,116 @@ def describe_unread(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ..
     return tuple(dict.fromkeys(lines))
 
 
+def compared_topics(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ...]:
+    """Return what both snapshots have read without a gap."""
+    unread_kinds = [unread.kind for unread in (*old.unread, *new.unread) if old.covers(unread.scope)]
+    unread_topics = {declaration_of(kind).topic for kind in unread_kinds}
+    seen_kinds = {item.kind for item in old.objects} & {item.kind for item in new.objects}
+    topics = (
+        declaration.topic
+        for kind, declaration in KINDS.items()
+        if kind in seen_kinds or declaration.scope is KindScope.ACCOUNT
+    )
+    return tuple(dict.fromkeys(topic for topic in topics if topic not in unread_topics))
+
+
+def describe_left_out(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[str]:
+    """Yield a sentence for each part that only one snapshot covers, although no read has failed."""
+    if clusters := sorted(cluster_id for cluster_id in new.cluster_ids if not old.covers(cluster_id)):
+        yield f"Left out {list_names(clusters)}, which the old snapshot does not cover"
+    shared_clusters = old.cluster_ids & new.cluster_ids
+    lone_groups = (_groups_read(old) | _groups_read(new)) - _comparable_groups(old, new)
+    if groups := sorted({group for cluster_id, group in lone_groups if cluster_id in shared_clusters}):
+        yield f"Left out the clients' security groups that only one snapshot has: {list_names(groups)}"
+    if topics := dict.fromkeys(KINDS[kind].topic for kind in KINDS if not _is_recorded(kind, old, new)):
+        yield (
+            f"Left out {', '.join(topics)} and the resources of IAM permissions, "
+            "which a snapshot of an earlier release lacks"
+        )
+
+
+def author_searches(
+    changes: Sequence[SnapshotChange], old: PostureSnapshot, new: PostureSnapshot
+) -> list[AuthorSearch]:
+    """Return the search for the author of each change."""
+    before = _index_objects(old)
+    after = _index_objects(new)
+    searches = []
+    for change in changes:
+        key = (change.kind, change.scope, change.name)
+        item = after.get(key) or before[key]
+        declaration = declaration_of(change.kind)
+        if change.word is ChangeWord.ADDED:
+            events = declaration.added_by
+        elif change.word is ChangeWord.REMOVED:
+            events = declaration.removed_by
+        else:
+            events = tuple(_setting_events(before[key], item))
+        search = AuthorSearch(
+            events=frozenset(event for event in events if re.search(declaration.event_pattern(item), event)),
+            scope=change.scope,
+            resource=declaration.resource(item),
+            service=declaration.service,
+        )
+        searches.append(search)
+    return searches
+
+
+def _setting_events(old: SnapshotObject, new: SnapshotObject) -> Iterator[str]:
+    for name in _changed_values(old, new):
+        for pattern, events in declaration_of(new.kind).values.items():
+            if fnmatchcase(name, pattern) or fnmatchcase(f"{name}={new.values.get(name, '')}", pattern):
+                yield from events
+
+
+def _is_recorded(kind: str, old: PostureSnapshot, new: PostureSnapshot) -> bool:
+    return declaration_of(kind).since_version <= min(old.version, new.version)
+
+
+def _comparable_groups(old: PostureSnapshot, new: PostureSnapshot) -> set[tuple[str, str]]:
+    """Return the security groups, each with its cluster, that both snapshots have read or that belong to the HSMs."""
+    groups = _groups_read(old) & _groups_read(new)
+    for item in (*old.objects, *new.objects):
+        if item.kind == ObjectKind.CLUSTER:
+            groups.add((item.scope, item.values.get("security group", "")))
+        elif item.kind == ObjectKind.INTERFACE and item.values.get("HSM"):
+            groups |= _groups_named_by(item)
+    return groups
+
+
+def _groups_read(snapshot: PostureSnapshot) -> set[tuple[str, str]]:
+    return {group for item in snapshot.objects for group in _groups_named_by(item)}
+
+
+def _groups_named_by(item: SnapshotObject) -> set[tuple[str, str]]:
+    """Return the group of a rule, or the groups of an interface, which need not have any rule."""
+    if item.kind == ObjectKind.NETWORK_RULE:
+        return {(item.scope, KINDS[item.kind].resource(item))}
+    return {(item.scope, group) for group in item.values.get("security groups", "").split()}
+
+
+def _may_be_out_of_view(item: SnapshotObject, comparable_groups: set[tuple[str, str]]) -> bool:
+    """Return whether a snapshot can lack this object only because it was taken with other clients."""
+    if item.kind == ObjectKind.NETWORK_RULE:
+        return not _groups_named_by(item) <= comparable_groups
+    return declaration_of(item.kind).scope is KindScope.PATH
+
+
 def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
     old_gaps = set(_own_gaps(old, new))
     new_gaps = set(_own_gaps(new, old))
     before = _index_objects(old)
     after = _index_objects(new)
+    comparable_groups = _comparable_groups(old, new)
     for key in dict.fromkeys((*before, *after)):
         old_item = before.get(key)
         new_item = after.get(key)
         latest = new_item or old_item
         if latest is None or not (old.covers(latest.scope) and new.covers(latest.scope)):
+            continue
+        if not _is_recorded(latest.kind, old, new):
+            continue
+        if not (old_item and new_item) and _may_be_out_of_view(latest, comparable_groups):
             continue
         explaining_gaps = {key, (latest.kind, latest.scope)}
         if new_item and explaining_gaps & old_gaps:
@@ -130,17 +217,30 @@ def _index_objects(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], S
 
 
 def _make_change(word: ChangeWord, item: SnapshotObject, says: str) -> SnapshotChange:
-    severity = _SEVERITIES.get(item.kind, {}).get(word, _MEDIUM)
+    severity = declaration_of(item.kind).severities.get(word, RuleSeverity.MEDIUM)
     return SnapshotChange(word=word, severity=severity, kind=item.kind, name=item.name, scope=item.scope, says=says)
 
 
 def values_text(item: SnapshotObject) -> str:
-    """Return the values of an object that are not empty, in one line."""
-    return ", ".join(f"{name} {value}" for name, value in item.values.items() if value)
+    """Return the values of an object in one line, without those that are empty or stand for all resources."""
+    return ", ".join(
+        f"{name} {value}"
+        for name, value in item.values.items()
+        if value and not (name.endswith(" on") and value == "*")
+    )
+
+
+def _changed_values(old: SnapshotObject, new: SnapshotObject) -> Iterator[str]:
+    later_values = declaration_of(new.kind).later_values
+    for name in {**old.values, **new.values}:
+        if name in old.values and name in new.values:
+            if old.values[name] != new.values[name]:
+                yield name
+        elif not any(fnmatchcase(name, pattern) for pattern in later_values):
+            yield name
 
 
 def _describe_changed_values(old: SnapshotObject, new: SnapshotObject) -> str:
     """Return each value that differs, as `name: old → new`."""
-    names = [name for name in {**old.values, **new.values} if old.values.get(name) != new.values.get(name)]
-    names = [name for name in names if name not in OPTIONAL_VALUES or name in old.values.keys() & new.values.keys()]
+    names = _changed_values(old, new)
     return ", ".join(f"{name}: {old.values.get(name) or 'none'} → {new.values.get(name) or 'none'}" for name in names)
