@@ -14,6 +14,7 @@ password yet. Neither is true of a restored cluster.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import sha256
@@ -25,7 +26,7 @@ from hsmctl.aws.cluster import Certificates, Cluster, HsmState, existing_cluster
 from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.certificate_signatures import parse_certificates
 from hsmctl.base.command import Command, OptionAdvice
-from hsmctl.base.errors import Conflict, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.output_files import check_outputs
@@ -35,6 +36,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.hsms import DOCUMENTED_MAX_HSMS, Hsms
@@ -60,7 +62,7 @@ from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.io.ca_choice import NamedAuthorities
 from hsmctl.initialization.new_cluster_settings import NewClusterSettings
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
-from hsmctl.initialization.rules.host_use import foreign_side_entries
+from hsmctl.initialization.rules.host_use import foreign_side_entries, is_newly_installed
 from hsmctl.initialization.rules.up_steps import (
     NOUN,
     ClientInputs,
@@ -228,6 +230,7 @@ class ClusterUp(Service):
             proofs += self._mtls_proofs(cluster, hosts, new.backup)
             proofs += self._password_proofs(cluster, request)
             proofs += self._quota_proofs(added_hsms, request.hsms)
+        proofs += Proofs(warnings=tuple(self._network_warnings(cluster, hosts, target, steps)))
         if cluster.cluster_id:  # the plan that creates a cluster has warned of its zones
             proofs += Proofs(warnings=tuple(self.use(HsmZones).doubts(cluster).warnings(new_zones(steps))))
         bought_hsms = sum(step.action == ClusterAction.CREATE_HSM for step in steps)
@@ -369,12 +372,11 @@ class ClusterUp(Service):
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
     ) -> Proofs:
-        """Check that the main client host can do the work; problems with other hosts are only warnings.
+        """Check that the main client host can do the work.
 
         Its cloudhsm-cli is always checked. If the host is to be set up, its Client SDK must be changeable and not serve
-        another cluster, and its CA files are checked. Its network path is checked if the plan adds HSMs (`zones` has
-        their Availability Zones) or activates the cluster. Of the other hosts, only the network path is checked, in
-        parallel.
+        another cluster, and its CA files are checked. Its network path is checked if the plan adds HSMs or activates
+        the cluster, or if a host that is to be set up has no rule in the security group.
         """
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
@@ -385,19 +387,33 @@ class ClusterUp(Service):
             ca_files = self.use(UpHosts).outdated_ca_files(hosts.main.state, cluster, anchor)
             proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main.state, cluster, ca_files)))
         proofs += host_proofs.check_cli(hosts.main.name, cluster)
-        if zones or needs_activation(cluster):
+        may_be_shut_out = not hosts.main.is_configured and self._missing_peers(cluster, hosts.main)
+        if zones or needs_activation(cluster) or may_be_shut_out:
             pauses = steps[-1].action == UpAction.EXPORT_CSR
             proofs += host_proofs.check_network(hosts.main.name, cluster, zones, target.peers, pauses=pauses)
-        other_names = [client.host for client in target.other_clients]
-        read_network = partial(host_proofs.check_network, cluster=cluster, new_zones=zones, peers=target.peers)
-        outcomes = dict(fan_out(other_names, read_network, clock=self.clock))
-        for name in other_names:
+        return proofs
+
+    def _network_warnings(
+        self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step]
+    ) -> Iterator[str]:
+        """Name the further hosts that will not reach the HSMs. Doubts count only for those that the plan sets up."""
+        planned_names = [client.host for client in target.other_clients]
+        names = [host.name for host in hosts.others if host.name in planned_names or self._missing_peers(cluster, host)]
+        read_network = partial(
+            self.use(HostProofs).check_network, cluster=cluster, new_zones=new_zones(steps), peers=target.peers
+        )
+        outcomes = dict(fan_out(names, read_network, clock=self.clock))
+        for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):
-                proofs += Proofs(warnings=(f"the network path of {name} was not checked: {outcome.error}",))
-            else:
-                proofs += outcome.value.as_warnings()
-        return proofs
+                yield f"the network path of {name} was not checked: {outcome.error}"
+                continue
+            add_host = Command("client add", name, cluster=cluster.cluster_id or cluster.name)
+            for check in outcome.value.preconditions:
+                if not check.holds:
+                    yield f"{check.refusal}: {check.why}; to connect it: " + add_host
+            if name in planned_names:
+                yield from outcome.value.warnings
 
     def _password_proofs(self, cluster: Cluster, request: UpRequest) -> Proofs:
         """For a restore, check that the crypto users' passwords are stored.
@@ -631,18 +647,39 @@ class ClusterUp(Service):
         """Return the groups and prefixes that the cluster's security group must still allow.
 
         These are the values of `--admit` or, for a cluster that `cluster up` creates, the addresses of its client
-        hosts. Those addresses are not needed if a new group allows the hosts from the start (`joins_groups`), as it
-        does by default in the lab.
+        hosts, and later those of added hosts. None are needed if a new group allows the hosts from the start
+        (`joins_groups`), as it does by default in the lab.
         """
         groups = self.use(AwsClusterGroups)
         if request.peers:
             return groups.peers_without_rule(cluster, request.peers)
-        if self.context.conveniences.joins_groups or not self._is_being_made(cluster):
+        if self.context.conveniences.joins_groups:
             return ()
+        if not self._is_being_made(cluster):
+            return self._peers_of_added_hosts(cluster, hosts)
         names = {host.name for host in (hosts.main, *hosts.others)}
         sources = [entry.source for entry in self.context.clients if entry.name in names and entry.source]
         prefixes = [prefix for source in sources for prefix in groups.prefixes(source, self.account.region)]
         return groups.peers_without_rule(cluster, prefixes)
+
+    def _peers_of_added_hosts(self, cluster: Cluster, hosts: ChosenHosts) -> tuple[str, ...]:
+        """Return the peers that `client add` would allow for the hosts that are new to the cluster.
+
+        A host that has served it may have lost its rule on purpose. A group without any rule of hsmctl is managed by
+        somebody else, such as Terraform.
+        """
+        added_hosts = [host for host in (hosts.main, *hosts.others) if is_newly_installed(host.state)]
+        peers = dict.fromkeys(peer for host in added_hosts for peer in self._missing_peers(cluster, host))
+        if peers and any(rule.is_own for rule in self.use(AwsClusterGroups).inbound_rules(cluster)):
+            return tuple(peers)
+        return ()
+
+    def _missing_peers(self, cluster: Cluster, host: UpHost) -> tuple[str, ...]:
+        """Return the peers that an existing cluster's group is known to lack for a host."""
+        if cluster.cluster_id:
+            with suppress(Denied, Unreachable, UsageError):
+                return self.use(Admissions).missing_peers(cluster, host.name) or ()
+        return ()
 
     def _is_being_made(self, cluster: Cluster) -> bool:
         """Return whether this plan creates the cluster, or an earlier one did and stopped before admitting hosts.

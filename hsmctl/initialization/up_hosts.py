@@ -40,7 +40,7 @@ from hsmctl.initialization.rules.host_use import (
     other_use,
     sign_of_use,
 )
-from hsmctl.initialization.rules.up_steps import has_addresses, needs_signature
+from hsmctl.initialization.rules.up_steps import has_addresses, needs_activation, needs_signature
 
 SWITCH_CLIENT = "--switch-client"
 
@@ -95,7 +95,8 @@ class UpHosts(Service):
         The hosts are taken in the order of the settings, and a second name for the same client is ignored. The first
         rule that applies to a host decides:
 
-        1. It cannot be read. It is left out if the main host has been found; before that, its error is raised.
+        1. It cannot be read. It is left out if another host is the main one. A cluster that needs activation must have
+        its main host before it in the list. Otherwise its error is raised.
 
         2. It has entries for another cluster and is not configured for this one. It is left out, unless it may and can
         be switched.
@@ -125,11 +126,13 @@ class UpHosts(Service):
         main = None
         hosts: list[UpHost] = []
         reasons_by_name: dict[str, str] = {}
+        read_errors = []
         for name in names:
             outcome = outcomes[name]
             if isinstance(outcome, Failed):
-                if main is None:
+                if main is None and needs_activation(cluster):
                     raise outcome.error
+                read_errors.append(outcome.error)
                 reasons_by_name[name] = f"it cannot be read ({outcome.error})"
                 continue
             if any(self._is_same_client(outcome.value, earlier.state) for earlier in hosts):
@@ -145,6 +148,8 @@ class UpHosts(Service):
                 main = host
             elif host.state.locked and not host.is_configured:
                 reasons_by_name[name] = f"its CloudHSM client cannot be changed ({host.state.locked})"
+        if main is None and read_errors:
+            raise read_errors[0]
         main = main or hosts[0]
         reasons_by_name.pop(main.name, None)
         others = tuple(host for host in hosts if host is not main and host.name not in reasons_by_name)
@@ -154,6 +159,8 @@ class UpHosts(Service):
         # Without a list of its own, the cluster would get the hosts of other clusters again in later commands.
         if hosts_of_other_clusters and not self._listed_names(cluster):
             own_names = [host.name for host in (main, *others)]
+            if cluster.active_hsms:  # a host that is down may be serving it
+                own_names += [name for name in names if isinstance(outcomes[name], Failed)]
             context_names = {client.name for client in self.context.clients}
             to_list = tuple(name for name in own_names if name in context_names)
         return ChosenHosts(main=main, others=others, warnings=tuple(warnings), to_list=to_list)

@@ -21,7 +21,7 @@ from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.command import Blank, Command, join_text
-from hsmctl.base.errors import Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
+from hsmctl.base.errors import AlreadyExists, Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
 from hsmctl.base.polling import Wait
 from hsmctl.change.operations import Playbook, Runner, check_preconditions
@@ -271,7 +271,7 @@ class UpSteps(Service):
         return {}
 
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Create a user unless it exists; raise Conflict if it has another role or is not on every HSM.
+        """Create a user unless it exists; raise OperationFailed if it has another role or is not on every HSM.
 
         The steps of `user create` do the work, as the first admin and with the user's sink. A user without a sink has a
         typed password. That is kept in memory, so that the sync check does not ask for it again.
@@ -284,7 +284,10 @@ class UpSteps(Service):
             None,
         )
         if existing:
-            user.check_existing(existing)
+            try:
+                user.check_existing(existing)
+            except AlreadyExists as error:  # an open operation would block `user repair`
+                raise OperationFailed(error.what, error.why, error.hint + "; then run cluster up again") from error
         else:
             # Secrets that were typed for the cluster's name now apply to its id.
             self.connection.logins.carry_answers(user.cluster, cluster.cluster_id)
@@ -350,7 +353,6 @@ class UpSteps(Service):
         if absent:
             check_results[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)
         if cluster.source_backup_id and (users := _only_refused_users(report)):
-            # An open operation would block `user change-password`, which is the repair.
             return {**check_results, PASSWORDS_REFUSED: _old_passwords_warning(users, cluster)}
         if report.exit_code is not ExitCode.OK:
             why = "; ".join(finding.sentence for finding in report.findings[:3])

@@ -3,7 +3,7 @@
 With an offline CA, the plan of `cluster up` ends with the export of the CSR.
 
 When the command is run again, it calls `find_interrupted`. If that operation `is_overtaken`, it is abandoned. Otherwise
-it is resumed if it `has_same_options`, and else replaced by the new plan if `may_replace` allows that.
+it is resumed if `should_resume` says so, and else replaced by the new plan if `may_replace` allows that.
 """
 
 from __future__ import annotations
@@ -58,6 +58,15 @@ class UpResumption(Service):
             return operation
         return None
 
+    def should_resume(self, operation: Operation, request: UpRequest) -> bool:
+        """Return whether the request continues this operation.
+
+        Other changes can have followed a failed last check, so that check is repeated only if nothing else is missing.
+        """
+        if not has_same_options(operation, request):
+            return False
+        return not (operation.has_failed_last_check and self.use(ClusterUp).plan(request).steps)
+
     def is_overtaken(self, operation: Operation) -> bool:
         """Return whether the operation is out of date, because the cluster was changed outside it.
 
@@ -73,7 +82,12 @@ class UpResumption(Service):
         offline CA has signed a new certificate.
 
         Before the activation: it is out of date if the cluster needs no activation any more.
+
+        A plan of 0.6.0 or earlier is out of date if it would test the login of an admin that may have existed before.
         """
+        activates = any(step.action == ClusterAction.ACTIVATE for step in operation.plan.steps)
+        if not activates and _find_remaining_step(operation, ClusterAction.PROVE_LOGIN) and may_be_replaced(operation):
+            return True
         cluster = self.use(ClusterUp).find_any(operation.found.get("cluster_id") or operation.plan.confirmed_by)
         if creation := _find_remaining_step(operation, ClusterAction.CREATE_CLUSTER):
             return cluster is not None and (not creation.changed or bool(cluster.hsms))

@@ -33,6 +33,12 @@ from hsmctl.change.rules.plan import (
 StepResults = Mapping[str, str]
 """Values by name that steps have returned for later steps, such as the id of a new HSM."""
 
+_WAITS_FOR_AWS = (
+    *("wait-backup", "wait-cluster", "wait-copy", "wait-deleted", "wait-gone", "wait-hsm"),
+    *("wait-key-store", "wait-kms-key"),
+)
+"""The actions, as the journal stores them, during which AWS is still working on a request."""
+
 
 class OperationFailed(Conflict):
     """A step failed for good: the operation is closed, because resuming it could not succeed."""
@@ -79,6 +85,11 @@ class StepRecord:
     def changed(self) -> bool:
         """Whether it has, or may have, changed something."""
         return self.step.effect is not Effect.WAIT and self.state in (StepState.DONE, StepState.UNCERTAIN)
+
+    @property
+    def waits_for_aws(self) -> bool:
+        """Whether it waits until AWS has carried out a request."""
+        return self.step.action in _WAITS_FOR_AWS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,6 +163,12 @@ class Operation:
         if self.left:
             return self.left[0].error
         return ""
+
+    @property
+    def has_failed_last_check(self) -> bool:
+        """Whether all its changes are complete, and a check after them has failed. It then blocks no other change."""
+        only_checks_left = all(record.step.effect is Effect.WAIT and not record.waits_for_aws for record in self.left)
+        return only_checks_left and bool(self.error)
 
 
 def new_operation(operation_id: str, plan: Plan) -> Operation:

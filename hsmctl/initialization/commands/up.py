@@ -184,7 +184,7 @@ def up(
     if existing := service.find_any(name):
         session.out.risk = takeover_warning(existing)
     earlier = _find_earlier(connection, request) if runs_here else None
-    if earlier and has_same_options(earlier, request):
+    if earlier and connection.use(UpResumption).should_resume(earlier, request):
         session.out.say(f"{earlier.plan.title}: {pluralize(len(earlier.left), 'step')} left")
         confirm(earlier.plan.title, name, options.confirm, "it changes the cluster")
         events = operations.resume(earlier.operation_id, session.playbook(connection, NOUN), confirmed=True)

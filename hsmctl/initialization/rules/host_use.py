@@ -84,6 +84,12 @@ def _has_real_address(entry: ConfiguredCluster) -> bool:
     return any(address != UNCONFIGURED for address in entry.addresses)
 
 
+def is_newly_installed(state: ClientState) -> bool:
+    """Return whether no configuration on the host has the address of an HSM yet."""
+    configurations = [component.configuration for component in state.components if component.configuration]
+    return not any(_has_real_address(entry) for configuration in configurations for entry in configuration.clusters)
+
+
 def sign_of_use(state: ClientState, cluster: Cluster, *, has_other_ca: bool) -> str:
     """Return why a host that `other_use` finds free may still serve another cluster; empty if nothing does.
 

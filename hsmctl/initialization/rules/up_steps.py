@@ -203,7 +203,7 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
             steps.append(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()))
     steps += creation_steps
     steps += _initialization_steps(cluster, target, cluster_changes=bool(creation_steps))
-    steps += _user_steps(target)
+    steps += _user_steps(cluster, target)
     if more_hsms:
         # They are all started before the first is awaited, in whatever state the cluster then has.
         steps += [replace(create, states=frozenset()) for create, _ in more_hsms]
@@ -313,12 +313,13 @@ def _client_step(target: UpTarget, says: str) -> Step:
     return Step(action=UpAction.SET_UP_CLIENT, says=f"{says} {target.client.host}", inputs=target.client.stored())
 
 
-def _user_steps(target: UpTarget) -> Iterator[Step]:
+def _user_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
+    """Yield the steps that create users. An admin that may exist gets no extra login: it can have MFA by now."""
     for user in target.users:
         inputs = {**user.stored(), "admin_sink": target.admin.sink}
         role = "a second admin" if user.role is Role.ADMIN else "the crypto user"
         yield Step(action=UpAction.ADD_USER, says=f"create {user.name}, {role}, unless it exists", inputs=inputs)
-        if user.role is Role.ADMIN:
+        if user.role is Role.ADMIN and needs_activation(cluster):
             yield login_test_step(user.name, user.sink)
 
 

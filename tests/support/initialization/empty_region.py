@@ -21,6 +21,7 @@ from hsmctl.base.settings import Context
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.net.rules.cidr import Cidr
@@ -98,6 +99,7 @@ class EmptyRegion(world.World):
         self.aws.client = lambda *_: self.stored
         self.consoles = MemoryConsoles(self.plane.hsms)
         self.clients.hosts["app1"], self.clients.ca = (UNCONFIGURED,), ""
+        self.rule_text = rule_description("")
         self.grounds = world.FakeGrounds()
         self.path = SubnetPath(prefix=Cidr.parse("10.0.1.5/32"), names=("sg-0a",))
 
@@ -115,6 +117,8 @@ class EmptyRegion(world.World):
             peers_without_rule=lambda _, peers: tuple(each for each in peers if each not in self.admitted),
             admit=lambda _, peers: self.admitted.extend(peers),
             sources=lambda _: tuple(self.admitted),
+            origins=lambda _, source: (ClientOrigin(prefix=f"{source}/32"),),
+            inbound_rules=lambda _: [InboundRule(peer=peer, description=self.rule_text) for peer in self.admitted],
             prefixes=lambda source, _: (f"{source}/32",),
         )
 
