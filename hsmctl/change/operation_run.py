@@ -165,7 +165,7 @@ class OperationRun:
             is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
             self._record("step-failed", number=record.number, error=str(error), certain=certain)
-            self._close_if_over(error)
+            self._close_if_over(error, record)
             if isinstance(error, CloudHsmRefusal):
                 raise self._add_cluster_state(error, results.get("cluster_id", "")) from error
             raise
@@ -224,7 +224,7 @@ class OperationRun:
         except HsmctlError as error:
             # Unlike "step-failed", this record means that the step was refused before it started.
             self._record("step-hindered", number=record.number, error=str(error))
-            self._close_if_over(error)
+            self._close_if_over(error, record)
             raise
         return {}
 
@@ -272,9 +272,14 @@ class OperationRun:
             if (check.key or check.what) not in incomplete:
                 _logger.warning("could not check again that %s: %s", check.what, check.why)
 
-    def _close_if_over(self, error: HsmctlError) -> None:
-        """Close an operation that failed for good or before it changed anything, because there is nothing to resume."""
-        if isinstance(error, OperationFailed):
+    def _close_if_over(self, error: HsmctlError, record: StepRecord) -> None:
+        """Close an operation that failed for good or before it changed anything, because there is nothing to resume.
+
+        A wait raises Conflict for a state from which AWS cannot finish, such as a failed copy.
+        """
+        is_last_wait = record.waits_for_aws and record.number == len(self.operation.steps)
+        is_in_vain = is_last_wait and isinstance(error, Conflict) and not isinstance(error, CloudHsmRefusal)
+        if isinstance(error, OperationFailed) or is_in_vain:
             self._record("operation-abandoned", reason=str(error))
         elif not self._has_changed_something():
             self._record("operation-refused")

@@ -5,7 +5,7 @@ changes: a cluster, a host or a token. `OperationRun` runs the steps with the *p
 
 Two things keep changes of one target apart. A lock excludes other processes while the steps run. And an *open*
 operation, one that was interrupted and neither resumed nor abandoned, blocks new plans, because they would start from a
-half-finished change.
+half-finished change. One of which only a failed check is left blocks nothing, so that the cure can run.
 """
 
 from __future__ import annotations
@@ -256,7 +256,7 @@ class Operations:
             replaces: An open operation that the caller abandons before it applies the plan.
         """
         plan = guarded_plan(plan, playbook)
-        blocking = (operation for operation in self.open_on(plan) if operation != replaces)
+        blocking = (operation for operation in self._blocking(plan) if operation != replaces)
         preconditions = (*map(self._blocking_precondition, blocking), *plan.preconditions)
         warnings = (*plan.warnings, *self.damage_warnings())
         return replace(plan, preconditions=preconditions, warnings=warnings).without_unsafe_advice()
@@ -271,13 +271,13 @@ class Operations:
 
     def holder(self, operation: Operation) -> int | None:
         """Return the id of the local process that is running an open operation, or None."""
-        if operation.state is OperationState.OPEN:
+        if operation.state is OperationState.OPEN and not operation.has_failed_last_check:
             return self.locks.holder(operation.plan.target, lock_account(operation.plan))
         return None
 
     def running_elsewhere(self, operation: Operation) -> str:
         """Return "USER on MACHINE" if another machine is running an open operation; otherwise an empty text."""
-        if operation.state is OperationState.OPEN:
+        if operation.state is OperationState.OPEN and not operation.has_failed_last_check:
             return self.locks.holder_elsewhere(operation.plan.target)
         return ""
 
@@ -295,12 +295,15 @@ class Operations:
         Raises:
             Conflict: there is one; the hint resumes or abandons it.
         """
-        for operation in self.open_on(plan):
+        for operation in self._blocking(plan):
             raise Conflict(
                 f"{plan.target} has an open operation",
                 f"{operation.operation_id}: {operation.plan.title}",
                 _resume_or_abandon(operation),
             )
+
+    def _blocking(self, plan: Plan) -> list[Operation]:
+        return [operation for operation in self.open_on(plan) if not operation.has_failed_last_check]
 
     def _blocking_precondition(self, operation: Operation) -> Precondition:
         """Return the failed precondition which says that this operation is still open."""

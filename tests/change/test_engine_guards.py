@@ -9,12 +9,14 @@ import pytest
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
-from hsmctl.change.operations import Playbook, Runner
+from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable, UsageError
+from hsmctl.change.operations import Playbook, Runner, lock_account
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Effect, Plan, Precondition, Step
 
 WAIT = Step(action="wait", says="wait", effect=Effect.WAIT)
+WAIT_FOR_AWS = replace(WAIT, action="wait-copy")
 CHANGE = Step(action="change", says="change")
 DESTROY = Step(action="destroy", says="destroy", effect=Effect.DESTROY)
 
@@ -30,7 +32,7 @@ class Engine:
         """Seconds between the checks of a step and its change."""
         self.done = []
         runner = Runner(self._run, lambda *_: None, fresh_checks=True)
-        self.playbook = Playbook(dict.fromkeys(("wait", "change", "destroy"), runner))
+        self.playbook = Playbook(dict.fromkeys(("wait", "wait-copy", "change", "destroy"), runner))
 
     def _run(self, step, _):
         self.world.clock.sleep(self.pause)
@@ -198,3 +200,38 @@ def test_an_open_operation_blocks_only_its_own_target_in_its_own_account(engine,
 )
 def test_a_reason_waives_only_a_failed_check_that_has_a_waiver(holds, waiver, waived):
     assert Precondition(what="it is safe", holds=holds, waiver=waiver).waived_by("a reason").waived == waived
+
+
+@pytest.mark.parametrize(
+    ("later_steps", "error", "blocks"),
+    [
+        ((WAIT,), Partial, False),
+        ((WAIT,), Conflict, False),
+        ((WAIT, WAIT), Denied, False),
+        ((WAIT,), KeyboardInterrupt, True),
+        ((WAIT, DESTROY), Partial, True),
+        ((WAIT_FOR_AWS,), Conflict, False),
+        ((WAIT_FOR_AWS, DESTROY), Conflict, True),
+        ((WAIT_FOR_AWS,), CloudHsmRefusal, True),
+        ((WAIT_FOR_AWS,), Denied, True),
+        ((WAIT_FOR_AWS,), Unreachable, True),
+    ],
+)
+def test_a_problem_that_the_last_reading_finds_does_not_block_its_cure(engine, later_steps, error, blocks):
+    engine.errors[later_steps[0].action] = error("a problem")
+    with pytest.raises((error, Conflict), match="a problem"):
+        engine.apply(CHANGE, *later_steps)
+    with suppress(Conflict):
+        engine.apply(DESTROY)
+    assert ("destroy" not in engine.done) == blocks
+
+
+def test_a_failed_last_check_is_not_running_during_the_cure_and_can_be_repeated(engine):
+    engine.errors["wait"] = Conflict("a problem")
+    with pytest.raises(Conflict):
+        engine.apply(CHANGE, WAIT)
+    (operation,) = engine.operations.all()
+    with engine.operations.locks.hold(CLUSTER, lock_account(operation.plan)):
+        assert engine.operations.running_by(operation) == ""
+    engine.resume_unconfirmed()
+    assert engine.done == ["change", "wait"]
