@@ -16,13 +16,13 @@ from hsmctl.access.user_inputs import UserInputs
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.operation import StepRecord, operations
+from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.posture.io.iam import iam_trail
 from hsmctl.posture.rules.snapshot import PostureSnapshot
 from hsmctl.posture.rules.snapshot_change import AuthorSearch, SnapshotChange, author_searches
-from hsmctl.status.io.cloudtrail import AwsCloudTrail
 from hsmctl.status.rules.timeline import EventSource
 from hsmctl.status.timeline import HISTORY, Timelines
 
