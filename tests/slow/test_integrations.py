@@ -149,6 +149,8 @@ def test_later_sites_and_lines_outlast_renewals_and_a_new_password(product: str)
     hsmctl("integration apply web --ca-key ca")
     check_sites("after the renewal")
     old_pin = Path(f"{WEB}/pin").read_text()
+    hsmctl(f"config set passwords.admin file:{Path.cwd()}/lab/secrets/admin --lab")
+    shell(f"service {unit} stop")
     hsmctl("user change-password ops_cu", says="integration web on app1")
     hsmctl("integration apply web")
     assert Path(f"{WEB}/pin").read_text() != old_pin
