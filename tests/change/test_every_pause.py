@@ -110,6 +110,7 @@ NOT_REPEATED = {
     r"^the (CA is|cluster's certificate is|trust anchor issued|manifest's signature)": "the plan has it, or its digest",
     r"^(HSM keys are not copied|the context identifies|from .* to )|over PKCS#11$": "each step identifies its token",
     r"^(the label .* is free|no other site|only files written)": "the step itself checks it, right before its change",
+    r"^no edit of the site": "the step that writes the files checks it",
     r"reaches the HSM$|can log in to|can be wrapped$|can load the library$": "otherwise the step fails without harm",
     r"has not been used for": "it is repeated, but with the KMS key's id in place of its alias",
 }

@@ -339,6 +339,15 @@ def test_backup_restore_names_the_command_for_a_ready_backup(original: Region) -
     assert len(original.plane.held) == 1
 
 
+def test_a_deletion_names_the_backup_that_a_restored_cluster_needs(original: Region) -> None:
+    name = original.park()
+    restored = "cluster-restored234"
+    held = original.plane.held
+    held[restored] = replace(held[name], cluster_id=restored, source_backup_id=BACKUP, tags={})
+    original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=lambda _: [])
+    assert f"keep {BACKUP} for {restored}" in original.run("cluster", "delete", name, "--confirm", name[-6:]).out
+
+
 def test_a_deletion_ends_with_what_is_left(original: Region) -> None:
     name = original.park()
     original.outside[GroupLeftovers] = SimpleNamespace(groups_referring_to=lambda _: ["sg-0c", "sg-0a"])
