@@ -58,3 +58,12 @@ def test_a_source_without_a_backup_matters_only_if_the_drill_has_one_to_delete(w
     with pytest.raises(Conflict, match="last copy"):
         first_attempt(world, BackupAction.DELETE_BACKUP)
     assert world.plane.backup_list == (last,)
+
+
+def test_a_drills_backup_stays_for_a_cluster_that_was_restored_from_it(world):
+    own = Backup(backup_id="backup-own", state=BackupState.READY, cluster_id=TEMPORARY, created=NOW)
+    world.plane.backup_list += (own,)
+    world.plane.held["cluster-new"] = replace(OWN, cluster_id="cluster-new", source_backup_id=own.backup_id, hsms=())
+    with pytest.raises(Conflict, match="cluster-new was restored from it"):
+        first_attempt(world, BackupAction.DELETE_BACKUP)
+    assert own in world.plane.backup_list
