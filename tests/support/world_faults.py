@@ -18,6 +18,8 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.remember import store
+from hsmctl.state.rules.observation import Observation, Scope
 
 SICK, GOOD, KEY, USER = HSMS[1], HSMS[0], "db-kek", "crypto_user"
 THROTTLED = Unreachable("cloudhsm:DescribeClusters", "AWS throttles requests")
@@ -120,6 +122,28 @@ def _moved(world: FaultyWorld) -> None:
     _lose(world, SICK)
 
 
+def _replaced(world: FaultyWorld) -> None:
+    """The HSM has no key count yet, and a moment ago another was seen in its place."""
+    world.estate.keys[SICK] = ()
+    store(
+        world.history,
+        CLUSTER,
+        [Observation(at=world.clock.now(), scope=Scope(hsms=(GOOD, "hsm-ooooooooooo", HSMS[2])))],
+    )
+
+
+def _delay(seconds: int, *hsm_ids: str) -> Fault:
+    return lambda world: world.estate.delays.update(dict.fromkeys(hsm_ids, timedelta(seconds=seconds)))
+
+
+def _trail(world: FaultyWorld) -> None:
+    world.trail.error = Denied("cloudtrail:LookupEvents", "not authorized")
+
+
+def _logs(world: FaultyWorld) -> None:
+    world.audit.errors = dict.fromkeys(("", *HSMS), Denied("logs:FilterLogEvents", "not authorized"))
+
+
 def _key(count: float | None, **changes: object) -> Fault:
     """The key as cloudhsm-cli reports it, and the number of keys on the HSM."""
 
@@ -192,28 +216,44 @@ def _network(name: str, *lost: str) -> Fault:
 
 
 def _nothing(_: FaultyWorld) -> None:
-    """The fault shows in no door: it is over, slow, or about something that they do not read."""
+    """Stands for the faults of `WITHOUT_EFFECT`."""
 
 
 _key_missing = _key(0.0, coverage="inconsistent")
 _throttled = _cloud(THROTTLED)
 ALL = HSMS[1:]
 """The memory's client host is always connected to one HSM, so that cloudhsm-cli starts."""
+WITHOUT_EFFECT = {
+    "it only takes time, which slow_world.py models": ("node-slow", "cloud-slow", "interfaces-many"),
+    "it shows only when something is created": (
+        "create-late",
+        "csr-swapped",
+        "zone-unsupported",
+        "subnet-full",
+        "subnet-deleted",
+    ),
+    "it shows only when a backup is used": ("backup-taken", "backup-key-missing", "backup-damaged", "clone-source"),
+    "it shows only when keys are used or something is changed": (
+        "quorum-expired",
+        "client-strict-hash",
+        "kms-failing",
+        "kms-time-up",
+    ),
+    "it needs a key on one HSM, as in test_refused_listing.py": ("client-strict-list",),
+    "this world shares no state": ("s3-down",),
+    "this world's audit logs never have an entry": ("logs-late", "logs-busy", "logs-second-layout"),
+}
+"""The faults that change nothing here, by the reason."""
 FAULTS: dict[str, Fault] = {
+    **{name: _nothing for names in WITHOUT_EFFECT.values() for name in names},
     "node-down": _down,
     "node-killed": _down,
     "node-frozen": _frozen,
-    "node-slow": _nothing,
-    "hsm-replaced": _nothing,
+    "hsm-replaced": _replaced,
     "hsm-moved": _moved,
-    "create-late": _nothing,
     "hsm-stuck": _state(HsmState.CREATE_IN_PROGRESS),
     "hsm-failed": _failed,
     "hsm-degraded": _state(HsmState.DEGRADED),
-    "backup-taken": _nothing,
-    "backup-key-missing": _nothing,
-    "backup-damaged": _nothing,
-    "csr-swapped": _nothing,
     "key-missing": _key_missing,
     "key-different": _key(None, differing=("check-value",)),
     "key-attribute": _key(None, differing=("extractable",)),
@@ -227,38 +267,23 @@ FAULTS: dict[str, Fault] = {
     "user-mfa": _user(mfa=True),
     "user-quorum": _user(quorum=True),
     "quorum-value": _quorum,
-    "quorum-expired": _nothing,
     "anchor-missing": _anchor,
     "mtls-demanded": _mtls,
-    "client-strict-list": lambda world: None,
-    "client-strict-hash": _nothing,
     "client-stale": _stale,
     "client-ca": _other_ca,
     "certificate-wrong": _refused,
     "certificate-expired": _refused,
     "cloud-throttled": _throttled,
     "cloud-failing": _throttled,
-    "cloud-slow": _nothing,
     "region-down": _throttled,
     "region-denied": _cloud(Denied("cloudhsm:DescribeClusters denied", "by a service control policy")),
-    "zone-unsupported": _nothing,
-    "interfaces-many": _nothing,
     "kms-denied": _kms,
-    "kms-failing": _nothing,
-    "kms-time-up": _nothing,
-    "subnet-full": _nothing,
-    "subnet-deleted": _nothing,
     "metrics-denied": _metrics,
-    "metrics-late": _nothing,  # these three show only while keys change: see support/sync/busy_days.py
-    "metrics-skewed": _nothing,
-    "metrics-gaps": _nothing,
-    "clone-source": _nothing,
-    "s3-down": _nothing,
-    "trail-denied": _nothing,
-    "logs-denied": _nothing,
-    "logs-late": _nothing,
-    "logs-busy": _nothing,
-    "logs-second-layout": _nothing,
+    "metrics-late": _delay(300, *HSMS),
+    "metrics-skewed": _delay(60, SICK),
+    "metrics-gaps": _delay(180, SICK),
+    "trail-denied": _trail,
+    "logs-denied": _logs,
     "net-route": _network("peering-without-a-route", *ALL),
     "net-acl": _network("closed-acl-between-subnets", *ALL),
     "net-acl-replies": _network("acl-without-replies", *ALL),

@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import re
 from copy import deepcopy
 from dataclasses import replace
 
@@ -13,10 +14,12 @@ from hsmctl.screens.state.check_arguments import check_options
 from hsmctl.screens.state.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.context_session import ContextSession
 from support.sync.cli_world import CliWorld, WorldWithTokens, application_key
+from support.verb_table import VERBS, Keys
 from support.world import CLUSTER, HSMS, aes
 from support.world_faults import FAULTS, KEY, SICK
 
 from hsmctl.base.settings.entries import CliMode
+from hsmctl.cli.output import VERDICTS
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.commands.sync import check_sync, noun
@@ -52,6 +55,28 @@ LINES = (
     ":check --via each-hsm",
     ":check --deep --yes",
 )
+NO_FRONT_ENDS = {
+    "it answers another question": (
+        "cluster capacity",
+        "cluster what-if",
+        "doctor",
+        "key find",
+        "key inventory",
+        "key lint",
+        "key list",
+        "posture check",
+        "posture report",
+        "sync diff",
+    ),
+    "it succeeds by writing a file": ("config setup", "recovery manifest", "sync evidence"),
+    "it never ends, and shares its checks with `metrics write`": ("metrics serve",),
+}
+"""The commands that read all keys, and whose exit code is not that of a sync check, by the reason."""
+FAILURE_PATTERNS = {
+    "nagios": r"SYNC (WARNING|CRITICAL|UNKNOWN)",
+    "junit": r"<(failure|error) ",
+    "prometheus": r"(?m)_level\{.*\} [123]$",
+}
 
 
 def lock_admin(scene):
@@ -122,6 +147,29 @@ def test_every_option_is_tried_or_asks_for_less():
                 assert f"{option.opts[0]} {value}" in declared
 
 
+def test_every_front_end_is_tried():
+    readers = {
+        verb
+        for verb, row in VERBS.items()
+        if row.keys in (Keys.OF_ALL_USERS, Keys.THROUGH_SYNC_CHECK) and not row.changes
+    }
+    lines = [line.replace(":check", "ui") for line in LINES]
+    untried = {verb for verb in readers if not any(line.startswith(verb) for line in lines)}
+    assert untried == {verb for verbs in NO_FRONT_ENDS.values() for verb in verbs}
+
+
+@pytest.mark.parametrize("fault", ["hsm-replaced", "key-attribute", "certificate-expired"])
+@pytest.mark.parametrize("options", OPTIONS)
+def test_every_format_and_the_history_have_the_result_of_the_exit_code(options, fault, tmp_path):
+    assert passes(CliWorld(tmp_path, CliMode.SINGLE), "sync check --save-baseline {folder}/keys.json")
+    line = f"sync check {options.format(folder=tmp_path)}"
+    scene = scene_after(lab_fault(fault), tmp_path, CliMode.SINGLE)
+    has_failed = not passes(scene, line)
+    assert scene.world.history.written[-1].passed is not has_failed
+    for output in VERDICTS:
+        assert bool(re.search(FAILURE_PATTERNS[output], scene.hsmctl(f"{line} -o {output}").out)) is has_failed
+
+
 @both_modes
 def test_a_healthy_cluster_passes_with_every_option(mode, tmp_path):
     assert passes(CliWorld(tmp_path, mode), "sync check --save-baseline {folder}/keys.json")
@@ -142,11 +190,17 @@ def test_an_option_never_hides_a_difference_between_tokens(line, tokens_agree, t
 @pytest.mark.parametrize("fault", NOTICED_FAULTS)
 def test_an_option_never_weakens_a_check(fault, mode, tmp_path):
     assert passes(CliWorld(tmp_path, mode), "sync check --save-baseline {folder}/keys.json")
-    plain = scene_after(NOTICED_FAULTS[fault], tmp_path, mode)
+    events = [NOTICED_FAULTS[fault]]
+    plain = scene_after(events[0], tmp_path, mode)
     if passes(plain, "sync check"):
         assert not plain.differs
-        return
-    wrong = [line for line in LINES if passes(scene_after(NOTICED_FAULTS[fault], tmp_path, mode), line)]
+        events.append(DIFFERENCES[KEY])  # a harmless fault must hide no other
+
+    def begin(scene):
+        for event in events:
+            event(scene)
+
+    wrong = [line for line in LINES if passes(scene_after(begin, tmp_path, mode), line)]
     assert_none_wrong(wrong, len(LINES))
 
 

@@ -25,6 +25,8 @@ class FakeEstate:
     keys: dict[str, Sequence[float]] = field(default_factory=dict)
     """Token keys by HSM, one value for each minute up to now; the default is five."""
     keys_error: HsmctlError | None = None
+    delays: dict[str, timedelta] = field(default_factory=dict)
+    """By HSM, how much older than usual its values are."""
     sick: set[str] = field(default_factory=set)
     """HSMs that CloudWatch reports as unhealthy."""
     sick_error: HsmctlError | None = None
@@ -74,9 +76,8 @@ class FakeMetrics:
             known = {**known, "HsmUsersAvailable": self.estate.free_users[name]}
         values = known.get(metric, (self.estate.others[metric],) if metric in self.estate.others else ())
         count = len(values)
-        return [
-            Sample(self.estate.now() - timedelta(minutes=count - place), value) for place, value in enumerate(values)
-        ]
+        until = self.estate.now() - self.estate.delays.get(name, timedelta())
+        return [Sample(until - timedelta(minutes=count - place), value) for place, value in enumerate(values)]
 
 
 @dataclass
