@@ -31,6 +31,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
 
@@ -59,6 +60,19 @@ class EvidenceFile:
     """The checksum of the file."""
     keys: int
     """Keys in the file: those that differ, or are still changing."""
+    says: str
+    """That number in words, or why the keys are not known."""
+
+
+def _describe_keys(report: Report | CoverageReport, differing: int) -> str:
+    """Say how many differing keys a file has, or why the check could not find them."""
+    if report.verdict is SyncVerdict.UNKNOWN:
+        return "the keys could not be read"
+    if not differing and isinstance(report, CoverageReport) and report.evidence.keys is None:
+        return "no keys were listed"
+    if not differing and report.verdict is SyncVerdict.INCOMPLETE:
+        return "the check was incomplete"
+    return pluralize(differing, "differing key")
 
 
 def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, with_names: bool) -> EvidenceFile:
@@ -77,7 +91,9 @@ def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, 
         check_fields = _coverage_fields(report)
     content = json.dumps(json_value(_document(check_fields, facts, keys)), indent=1).encode() + b"\n"
     write_output(file, EVIDENCE_FILE, content)
-    return EvidenceFile(sha256=hashlib.sha256(content).hexdigest(), keys=len(keys))
+    return EvidenceFile(
+        sha256=hashlib.sha256(content).hexdigest(), keys=len(keys), says=_describe_keys(report, len(keys))
+    )
 
 
 def _document(

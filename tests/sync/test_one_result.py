@@ -258,3 +258,9 @@ def test_a_single_hsm_that_is_neither_listed_nor_counted_fails(team, counted):
     team.have_hsms(team.plane.held[CLUSTER].hsms[0])
     team.estate.keys[HSMS[0]] = []
     assert team.monitor(CRON).code == 6
+
+
+def test_the_evidence_file_counts_no_keys_that_were_not_seen(team):
+    assert "no keys were listed" in team.monitor("sync evidence --via host --out {folder}/a.json").out
+    team.consoles.cluster.connected.remove(HSMS[0])
+    assert "the check was incomplete" in team.monitor("sync evidence --out {folder}/b.json").out

@@ -17,7 +17,6 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, OutputPath, timeout_option
 from hsmctl.cli.session import Session
@@ -45,6 +44,8 @@ class SyncEvidence:
     verdict: str
     keys: int
     """The number of keys in the file: those that differ, or are still changing."""
+    says: str
+    """That number in words, or why the keys are not known."""
     names: bool
     """Whether the file contains the labels and ids of those keys."""
     key_scope: KeyScope | None = None
@@ -94,7 +95,12 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in cluster_ids]
     evidence_file = write(file, report, _collect_facts(session, clusters), with_names=with_names)
     answer = SyncEvidence(
-        file=str(file), sha256=evidence_file.sha256, verdict=report.verdict, keys=evidence_file.keys, names=with_names
+        file=str(file),
+        sha256=evidence_file.sha256,
+        verdict=report.verdict,
+        keys=evidence_file.keys,
+        says=evidence_file.says,
+        names=with_names,
     )
     warnings: tuple[str, ...] = ()
     if isinstance(report, CoverageReport):
@@ -130,10 +136,8 @@ def _describe_clusters(session: Session, seconds: float) -> Sequence[Cluster]:
 
 def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
     names = "with labels and IDs" if written.names else "names redacted"
-    if written.verdict == SyncVerdict.UNKNOWN:
-        yield f"{Mark.UNREADABLE.glyph} Wrote {written.file}: the keys could not be read, {names}"
-    else:
-        yield f"{Mark.REPORTED.glyph} Wrote {written.file}: {pluralize(written.keys, 'differing key')}, {names}"
+    mark = Mark.UNREADABLE if written.verdict == SyncVerdict.UNKNOWN else Mark.REPORTED
+    yield f"{mark.glyph} Wrote {written.file}: {written.says}, {names}"
     if written.key_scope:
         yield f"  {written.key_scope.line}"
     yield f"  SHA-256 {written.sha256}"
