@@ -88,6 +88,15 @@ def test_a_missing_backing_key_stays_a_problem_until_a_whole_comparison_finds_it
     assert "backing key" not in hsmctl(world, "status").out
 
 
+def test_a_dismissed_backing_key_is_no_problem_after_the_next_comparison(world, arn):
+    world.consoles.cluster.keys = world.consoles.cluster.keys[:1]
+    world.estate.keys = {hsm_id: [1.0, 1.0] for hsm_id in HSMS}
+    backing(world, 1)
+    world.run("sync dismiss key-store --reason retired")
+    assert backing(world, 1) == ["missing"]
+    assert "backing key" not in hsmctl(world, "status").out
+
+
 def test_a_backing_key_is_an_orphan_only_if_kms_says_that_its_key_is_gone(world, arn):
     world.consoles.cluster.keys += (ReportedKey(reference="0x02", label=arn.replace(":eu-central-1:", ":us-west-2:")),)
     world.denied.add("DescribeKey")
