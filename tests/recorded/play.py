@@ -35,7 +35,7 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-RELEASES = ("7a2d0b9", "5f2128f", "3b44661d", "ee147d6c", "e28a78fe", "fae5d693", "a07c1eae", "40a4322c")
+RELEASES = ("7a2d0b9", "5f2128f", "3b44661d", "ee147d6c", "e28a78fe", "fae5d693", "a07c1eae", "40a4322c", "736fbacc")
 """The commits whose answers are recorded, oldest first."""
 RECORDS = {
     name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]

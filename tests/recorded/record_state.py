@@ -11,6 +11,7 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     bucket/       that team's objects, as the lab's S3 has them, with an interrupted operation and its lock
     integration/  the record on the host, and what `integration show` said about it
     problems/     the state folder of a machine that has found a missing key and a missing user
+    lost/         the state folder of a machine that misses a key of its baseline, `keys.json` in that folder
     changing/     for a file, a secret and a parameter: the state folder of an interrupted change of the password in it
     passwords/    that file, and the pending password beside it; the lab's AWS has the other two
     baseline.json the keys of two crypto users, as the manifest has them too
@@ -94,6 +95,7 @@ def use(program: list[str]) -> None:
     integrate(program)
     name_password("admin", f"file:{HOME}/lab/secrets/admin")
     find_problems(program)
+    lose_a_key(program, cluster)
     save_baseline_of_two_users(program)
     subprocess.run(["openssl", "genrsa", "-out", HOME / "signer.pem", "2048"], check=True)
     run(program, "recovery", "manifest", "--sign", str(HOME / "signer.pem"))
@@ -145,6 +147,18 @@ def find_problems(program: list[str]) -> None:
     run(program, "lab", "fault", "inject", "user-missing", "--hsm", hsm, "--user", "sam")
     run(program, "sync", "check", "--via", "login", codes=(1,), env=machine)
     run(program, "lab", "fault", "clear", "--all")
+
+
+def lose_a_key(program: list[str], cluster: str) -> None:
+    """Let a machine find that somebody else has deleted a key of its baseline."""
+    machine = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "lost")}
+    stranger = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "stranger")}
+    baseline = str(HOME / "lost" / "keys.json")
+    run(program, "key", "generate", "AES", "--label", "archive", env=stranger)
+    run(program, "sync", "check", "--save-baseline", baseline, codes=(0, 6), env=machine)
+    run(program, "key", "delete", "archive", "--now", "a mistake", "--confirm", cluster[-6:], env=stranger)
+    run(program, "sync", "check", "--baseline", baseline, codes=(1,), env=machine)
+    shutil.rmtree(HOME / "stranger")
 
 
 def save_baseline_of_two_users(program: list[str]) -> None:

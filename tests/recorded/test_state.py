@@ -29,6 +29,7 @@ from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.certificates import CertificateKind, certificate_readings
+from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
@@ -76,6 +77,14 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
     reading = certificate_readings(observations)[CertificateKind.INTEGRATION, "app1"]
     assert [certificate.subject for certificate in reading.certificates] == ["CN=www.example.com"]
     assert reading.as_observation().details in [observation.details for observation in observations]
+
+
+@pytest.mark.parametrize("stored", stored_since("736fbacc"), indirect=True, ids=lambda path: path.name)
+def test_a_lost_key_stays_a_problem(stored: Player) -> None:
+    (hold,) = answer(stored, "sync hold list")
+    history = SqliteHistory(stored.folder / "lost" / "history.sqlite")
+    problems = unclosed_problems(recall(history, hold["cluster"], datetime.now(UTC)).observations)
+    assert [problem.finding.name for problem in problems if is_lost_key(problem.finding)] == ["archive"]
 
 
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
