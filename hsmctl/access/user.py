@@ -243,9 +243,7 @@ class UserAccounts(AdminPlans):
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
-        settings = self.use(UserSettings)
-        warnings = (*plan.warnings, *settings.unused_settings_advice(cluster, user.name))
-        plan = replace(plan, settings=settings.settings_after_deletion(cluster, user.name), warnings=warnings)
+        plan = replace(plan, settings=self.use(UserSettings).settings_after_deletion(cluster, user.name))
         if user.may_own_keys:
             plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
         return replace(plan, checked_actions=(AccessAction.DELETE_USER,))

@@ -7,9 +7,10 @@ their plans.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import section_if_needed
-from hsmctl.base.settings.hints import config_unset
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import KMS_USER
@@ -48,18 +49,23 @@ class UserSettings(Service):
         return NewSettings(about=f"the place of {name}'s password", values=values, section=section)
 
     def settings_after_deletion(self, cluster: Cluster, name: str) -> NewSettings | None:
-        """Return the setting `crypto_users` without this user; None if it does not name the user.
+        """Return the change that takes a user out of the settings; None if they do not name it.
 
-        A check is incomplete if that setting names a user whom the cluster lacks.
+        A check is incomplete if `crypto_users` names a user whom the cluster lacks.
         """
+        unused = self._secret_settings(cluster, name)
         crypto_users = self.connection.context_of(cluster).crypto_users
         remaining = [user for user in crypto_users if user.lower() != name]
-        if len(remaining) == len(crypto_users):
+        if len(remaining) < len(crypto_users):
+            settings = self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
+            return replace(settings, unset=tuple(unused.values()))
+        if not unused:
             return None
-        return self._settings(cluster, "the remaining crypto users", {"crypto_users": ",".join(remaining)})
+        about = f"the place of {name}'s {' and '.join(unused)}"
+        return NewSettings(about=about, values={}, section=None, unset=tuple(unused.values()))
 
-    def unused_settings_advice(self, cluster: Cluster, name: str) -> tuple[str, ...]:
-        """Return advice to unset `passwords.NAME` and `admin_keys.NAME` (the MFA key) of a deleted user.
+    def _secret_settings(self, cluster: Cluster, name: str) -> dict[str, str]:
+        """Return the settings for a user's `password` and MFA `key`, by those words.
 
         A setting in the cluster's section is named by its full path. One of the context itself is named only if the
         account has a single cluster, because other clusters may have a user of the same name.
@@ -73,10 +79,7 @@ class UserSettings(Service):
                 (setting_names[secret],) = section.settings({setting_name: ""})
             elif name in getattr(self.context, setting) and len(self.account.clusters()) == 1:
                 setting_names[secret] = setting_name
-        if not setting_names:
-            return ()
-        advice = f"afterwards, to remove the place of {name}'s {' and '.join(setting_names)} from the context: "
-        return (advice + config_unset(*setting_names.values()),)
+        return setting_names
 
     def _settings(self, cluster: Cluster, about: str, values: dict[str, str], *, add: bool = False) -> NewSettings:
         section = section_if_needed(self.context, cluster, self.account)

@@ -75,8 +75,10 @@ class SavedContext(Inputs):
     def _edit(self, file: ConfigFile, new_settings: NewSettings) -> None:
         if new_settings.removes and new_settings.section:
             file.unset(self.context, f"cluster.{new_settings.section.name}")
-        else:
+        elif new_settings.values:
             file.set(self.context, new_settings.dotted, add=new_settings.add, like=new_settings.like)
+        for name in new_settings.unset:
+            file.unset(self.context, name)
 
 
 def with_save_step(plan: Plan, target: SavedContext) -> Plan:

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Self
 
-from hsmctl.base.command import Command
 from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection, config_set, config_unset
 from hsmctl.base.typed_json import read_as
 
@@ -35,6 +34,8 @@ class NewSettings:
     """Whether values are appended to existing lists instead of replacing them."""
     removes: bool = False
     """Whether the section is removed instead; `about` then follows "remove"."""
+    unset: tuple[str, ...] = ()
+    """The full keys of settings to remove. Without `values`, `about` follows "remove"."""
 
     @property
     def new_section_name(self) -> str:
@@ -44,7 +45,7 @@ class NewSettings:
     @property
     def action(self) -> str:
         """A phrase for what saving does, such as "save the new host in the context"."""
-        if self.removes:
+        if self.removes or (self.unset and not self.values):
             return f"remove {self.about} from the context"
         return f"save {self.about} in the context"
 
@@ -59,11 +60,15 @@ class NewSettings:
         return self.section.like if self.section else ""
 
     @property
-    def command(self) -> Command:
-        """The command that saves them."""
+    def command(self) -> str:
+        """The command that saves them; two if settings are both set and removed."""
         if self.removes and self.section:
             return config_unset(f"cluster.{self.section.name}")
-        return config_set(self.dotted, add=self.add, like=self.like)
+        if not self.unset:
+            return config_set(self.dotted, add=self.add, like=self.like)
+        if not self.values:
+            return config_unset(*self.unset)
+        return config_set(self.dotted, like=self.like) + " and " + config_unset(*self.unset)
 
     @property
     def advice(self) -> str:
