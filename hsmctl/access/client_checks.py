@@ -25,8 +25,10 @@ from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
+from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
+from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
@@ -105,9 +107,14 @@ class ClientChecks(Service):
             connect_until: The monotonic deadline for a connection test. With None there is no test, and the findings
                 are not stored.
         """
+        began = self.clock.now()
         self.use(ExpectedClients).remember(state)
         findings = self._collect_findings(cluster, state, connect_until)
         findings = (*findings, *self._expiry_findings(cluster, state, findings))
+        if any(map(may_be_planned, findings)) and (planned := self.use(PlannedChanges).find(cluster, began)):
+            findings = with_planned_change(findings, state, cluster, planned)
+            if planned.suspends_service(cluster):  # nothing is stored, so that no problem is closed unseen
+                return findings
         if connect_until is not None:
             self._store_problems(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])

@@ -11,6 +11,7 @@ import logging
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
+from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.connection import Service
@@ -42,4 +43,10 @@ class ParkedClusters(Service):
         except HsmctlError as error:
             _logger.warning("cannot tell whether %s is parked: %s", cluster.cluster_id, error)
             return None
-        return find_parking(cluster, size, operations, backups, self.clock.now())
+        now = self.clock.now()
+        if parking := find_parking(cluster, size, operations, backups, now):
+            return parking
+        planned = self.use(PlannedChanges).find(cluster, now)
+        if planned and planned.is_parking:  # the journal has the last backup only at the end
+            return find_parking(cluster, IntendedSize(min_hsms=0), (), backups, now)
+        return None

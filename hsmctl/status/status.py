@@ -33,6 +33,7 @@ from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.parked import intended_size
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.cluster.rules.planned_change import find_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
@@ -119,6 +120,7 @@ class _Journal(NamedTuple):
 
     interrupted: Sequence[Operation]
     actions: Mapping[str, EarlierActions]
+    uninterrupted: Sequence[Operation] = ()
 
 
 class StatusChecks(Service):
@@ -214,6 +216,7 @@ class StatusChecks(Service):
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
+                planned=find_planned_change(cluster, value_or(journal, _Journal((), {})).uninterrupted, now),
                 client_hosts=client_host_names(self.connection.context_of(cluster)),
                 has_client_hosts=has_client_host(self.connection.context_of(cluster)),
                 is_only_counted=is_only_counted(self.connection.context_of(cluster)),
@@ -269,7 +272,8 @@ class StatusChecks(Service):
     def _read_journal(self) -> _Journal:
         summary = self.journal.summary()
         interrupted = self.use(UnfinishedWorkFinder).interrupted(summary.operations)
-        return _Journal(interrupted, earlier_actions(summary.records, summary.operations))
+        uninterrupted = [operation for operation in summary.operations if operation not in interrupted]
+        return _Journal(interrupted, earlier_actions(summary.records, summary.operations), uninterrupted)
 
     def clusters(self, options: StatusOptions) -> list[Cluster]:
         """Return the clusters that the options name; without any, those of the context that are not deleted."""
@@ -337,7 +341,7 @@ class StatusChecks(Service):
     def _read_coverage(
         self, cluster: Cluster, levels: frozenset[EvidenceLevel], metrics: RecentMetrics, until: float
     ) -> CoverageReport:
-        return self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics)
+        return self.use(EvidenceChecks).check(cluster, levels, deadline=until, metrics=metrics, is_monitor=True)
 
     def _current_memory(self, cluster: Cluster, options: StatusOptions) -> Memory:
         """Return the stored observations; with `host`, after checking the hosts' key availability setting."""

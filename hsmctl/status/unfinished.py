@@ -15,7 +15,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.change.rules.operation import Operation, OperationState
-from hsmctl.change.storage import lock_account
+from hsmctl.change.running import examine_open_operations
 from hsmctl.connection import Service
 from hsmctl.status.rules.drill_leftovers import drill_of, find_leftovers
 from hsmctl.status.rules.unfinished import UnfinishedWork, interrupted_work, leftover_work, unread_work
@@ -32,35 +32,14 @@ class UnfinishedWorkFinder(Service):
     def interrupted(self, operations: Sequence[Operation] | None = None) -> list[Operation]:
         """Return the open operations, of all accounts, that no process is running, and update `last_running`.
 
-        A process holds the lock of an operation's target while it runs it, and `running_by` names that holder. Several
-        open operations can have one target, so only the one that has written to the journal last counts as running.
-
-        The journal is then read again. An operation whose records have changed meanwhile was running after all, and is
-        left out.
-
         Args:
             operations: The operations to examine; by default those in the journal's summary, which has all open ones.
         """
-        operation_service = self.connection.operations
         if operations is None:
-            operations = operation_service.current()
-        open_operations = [operation for operation in operations if operation.state is OperationState.OPEN]
-        # An account's operations that create clusters share a lock. Its holder runs the one that has written last.
-        last_by_lock = {
-            (operation.plan.target, lock_account(operation.plan)): operation
-            for operation in sorted(open_operations, key=_written_at)
-        }
-
-        def is_running(operation: Operation) -> bool:
-            return operation in last_by_lock.values() and bool(operation_service.running_by(operation))
-
-        idle_operations = [operation for operation in open_operations if not is_running(operation)]
-        self.last_running = tuple(operation for operation in open_operations if operation not in idle_operations)
-        if not idle_operations:
-            return []
-        # One that has ended between reading the journal and its lock was not interrupted.
-        current_by_id = {operation.operation_id: operation for operation in operation_service.current()}
-        return [operation for operation in idle_operations if current_by_id.get(operation.operation_id) == operation]
+            operations = self.connection.operations.current()
+        open_operations = examine_open_operations(self.connection.operations, operations)
+        self.last_running = tuple(open_operations.running)
+        return open_operations.interrupted
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:
         """Return all unfinished work. What cannot be read within `seconds` gives an entry that says so.
@@ -136,12 +115,6 @@ class UnfinishedWorkFinder(Service):
                     leftover_work(leftover.cluster_id, leftover.drill, cluster, leftover.operation.updated_at)
                 )
         return remains
-
-
-def _written_at(operation: Operation) -> float:
-    if operation.updated_at is None:
-        return 0.0
-    return operation.updated_at.timestamp()
 
 
 def _is_abandoned_drill(operation: Operation) -> bool:

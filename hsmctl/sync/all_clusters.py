@@ -14,6 +14,7 @@ from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import end_of_limit
+from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.connection import Service
 from hsmctl.sync.check_sources import choose_sources, default_levels
 from hsmctl.sync.checks import KnownTarget, SyncChecks
@@ -100,4 +101,8 @@ class AllClusterChecks(Service):
             return "it is the temporary cluster of a restore test"
         if not cluster.state.in_service:
             return f"it is {cluster.state.upper()}, so not in service"
+        if cluster.source_backup_id and not cluster.member_count:
+            planned = self.use(PlannedChanges).find(cluster, self.clock.now())
+            if planned and planned.creates_cluster:
+                return f"it has no HSM yet, and {planned.says}"
         return ""

@@ -333,6 +333,7 @@ class SyncChecks(Service):
             return judge_parked(cluster.cluster_id, parking, began)
         memory = checks.recall(cluster)
         report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
+        report = checks.allow_for_running_change(cluster, report, began)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
         self._remember(cluster.cluster_id, memory, report.observation, *report.notes)
         report = checks.with_steps(cluster, report, memory, deadline)

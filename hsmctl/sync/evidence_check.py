@@ -36,7 +36,9 @@ from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.audit_log import WRITES
+from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.count_gaps import (
     SETTLED,
     latest_common_counts,
@@ -78,6 +80,7 @@ from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages,
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
+from hsmctl.sync.rules.evidence.planned_gaps import allow_for_change, has_gap
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.key_count import keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing, count_still_connected
@@ -119,17 +122,37 @@ class EvidenceChecks(Service):
         metrics: RecentMetrics | None = None,
         *,
         may_prompt: bool = False,
+        is_monitor: bool = False,
     ) -> CoverageReport:
         """Judge a cluster as `read` does, and store what a client host has shown.
 
-        This is for commands other than `sync check`: no verdict is stored, so it does not count as a sync check.
+        This is for commands other than `sync check`: no verdict is stored, so it does not count as a sync check. Only
+        a monitor may do without what a running change keeps it from reading.
         """
         if levels == {EvidenceLevel.CONTROL}:
             return self.read(cluster, levels, Memory(), host, deadline, metrics)
         began = self.clock.now()
         memory = self.recall(cluster)
         report = self.read(cluster, levels, memory, host, deadline, metrics, may_prompt=may_prompt)
+        if is_monitor:
+            report = self.allow_for_running_change(cluster, report, began)
         return self.observe(cluster, report, memory, began, deadline)
+
+    def allow_for_running_change(self, cluster: Cluster, report: CoverageReport, began: datetime) -> CoverageReport:
+        """Return the report without the failures to read that a running change of HSMs has planned."""
+        if has_gap(report.evidence) and (planned := self.use(PlannedChanges).find(cluster, began)):
+            return allow_for_change(report, cluster, planned)
+        return report
+
+    def _without_planned_addresses(self, cluster: Cluster, report: CoverageReport, began: datetime) -> CoverageReport:
+        """Leave the host's addresses unjudged if they differ from the HSMs' only as a running change has planned."""
+        evidence = report.evidence
+        if evidence.configured is None or not address_problems(evidence.host, evidence.hsms, evidence.configured):
+            return report
+        planned = self.use(PlannedChanges).find(cluster, began)
+        if planned and planned.explains_addresses(cluster, evidence.configured):
+            return replace(report, evidence=replace(evidence, configured=None))
+        return report
 
     def read(
         self,
@@ -279,8 +302,9 @@ class EvidenceChecks(Service):
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
         report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
+        observation = observe_report(self._without_planned_addresses(cluster, report, began), problems, now)
         observation = replace(
-            self.with_deletions(cluster.cluster_id, observe_report(report, problems, now), problems, deadline),
+            self.with_deletions(cluster.cluster_id, observation, problems, deadline),
             details=listing_details(report.evidence, began, now),
             follows=memory.position,
             position=memory.position + timedelta.resolution,

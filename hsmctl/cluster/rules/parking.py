@@ -24,6 +24,7 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import ClientState
 
 _EXPIRY_NOTICE = timedelta(days=7)
+_LISTING_DELAY = timedelta(minutes=2)
 _RESTORABLE = (BackupState.READY, BackupState.PENDING_DELETION)
 _WITHOUT_KEYS = (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
 
@@ -69,7 +70,7 @@ def find_parking(
     if cluster.state is not ClusterState.ACTIVE or any(hsm.state not in _WITHOUT_KEYS for hsm in cluster.hsms):
         return None
     if size.min_hsms is None:
-        is_parked = _is_parked_by_hsmctl(cluster, operations, backups or ())
+        is_parked = _is_parked_by_hsmctl(cluster, operations, backups or (), now)
     else:
         is_parked = size.min_hsms == 0
     if not is_parked:
@@ -104,7 +105,9 @@ def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetim
     return Parking(last, risk, Fix(command=Command("backup retain", last.backup_id, cluster=None)))
 
 
-def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup]) -> bool:
+def _is_parked_by_hsmctl(
+    cluster: Cluster, operations: Sequence[Operation], backups: Sequence[Backup], now: datetime
+) -> bool:
     """Return whether hsmctl deleted the cluster's last HSM, and the cluster has stayed without HSMs since.
 
     The journal must have that deletion, and three things must hold:
@@ -118,8 +121,7 @@ def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], back
     had HSMs again, and that something else removed them.
     """
     parking_operation, later_operations = _last_parking(cluster, operations)
-    if existing_hsms(cluster):  # it stays parked while its first HSM is being created
-        later_operations = [later for later in later_operations if later.state is not OperationState.OPEN]
+    later_operations = [later for later in later_operations if not _awaits_first_hsm(later, cluster, now)]
     if parking_operation is None or _creations(later_operations):
         return False
     backup = next(
@@ -130,6 +132,12 @@ def _is_parked_by_hsmctl(cluster: Cluster, operations: Sequence[Operation], back
     parked_at = max(filter(None, (backup.created, parking_operation.updated_at)), default=None)
     has_later_backup = any(parked_at and other.created and other.created > parked_at for other in backups)
     return not has_later_backup
+
+
+def _awaits_first_hsm(operation: Operation, cluster: Cluster, now: datetime) -> bool:
+    """Return whether an open operation's HSM is being created, or was ordered too recently for AWS to list it."""
+    is_recent = operation.updated_at is not None and now - operation.updated_at <= _LISTING_DELAY
+    return operation.state is OperationState.OPEN and (is_recent or bool(existing_hsms(cluster)))
 
 
 def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:

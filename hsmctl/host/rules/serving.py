@@ -43,6 +43,8 @@ class SkippedHost:
     """The reason, as a sentence that begins with the host's name."""
     is_stranded: bool = False
     """Whether all its configured HSM addresses are out of date."""
+    lacks_addresses: bool = False
+    """Whether it is stranded, or was never configured."""
     is_broken: bool = False
     """Whether the host has a fault. One that uses a tunnel or lacks cloudhsm-cli may be as intended."""
     is_cut_off: bool = False

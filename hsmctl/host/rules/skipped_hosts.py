@@ -67,9 +67,16 @@ def skipped_host(
             return None
         if verdict.is_stranded:
             fix = configure_command(cluster_id, name, has_other_hosts=has_other_hosts)
-        is_broken = verdict.is_stranded or verdict.is_unconfigured
+        lacks_addresses = verdict.is_stranded or verdict.is_unconfigured
         says = f"{name} {verdict.why}"
-        return SkippedHost(name=name, says=says, is_stranded=verdict.is_stranded, is_broken=is_broken, fix=fix)
+        return SkippedHost(
+            name=name,
+            says=says,
+            is_stranded=verdict.is_stranded,
+            lacks_addresses=lacks_addresses,
+            is_broken=lacks_addresses,
+            fix=fix,
+        )
     if isinstance(error, Overtaken):
         return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, may_be_stopped=not serves, fix=fix)
     is_unprepared = isinstance(error, Unprepared)

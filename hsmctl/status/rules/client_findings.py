@@ -248,7 +248,7 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
     critical, or unknown if it is over a day old. Adding an HSM is suggested only if the cluster is meant to have
     several (`facts.size`).
     """
-    if len(facts.cluster.active_hsms) != 1:
+    if len(facts.cluster.active_hsms) != 1 or (facts.planned and facts.planned.suspends_service(facts.cluster)):
         return
     for open_problem in facts.open_problems:
         stored = open_problem.finding

@@ -25,6 +25,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
@@ -138,6 +139,8 @@ class Facts:
     """The operations in the journal's summary; needed for a cluster that may be parked or awaits an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
     """The ids of the cluster's interrupted operations."""
+    planned: PlannedChange | None = None
+    """The running operation that adds or deletes HSMs."""
     memory: Outcome[Memory] | None = None
     """The observations that earlier commands have stored."""
     journal_losses: Outcome[Sequence[str]] | None = None

@@ -54,6 +54,8 @@ def key_check_age(status: ClusterStatus) -> timedelta | None:
     """Return the time since all keys were listed; zero if no check is needed, and None if it is unknown."""
     if not needs_key_check(status.cluster) or _is_only_counted(status):
         return timedelta()
+    if status.facts and status.facts.planned and status.facts.planned.suspends_service(status.cluster):
+        return timedelta()
     if status.facts and (listed_at := keys_listed_at(status)):
         return max(timedelta(), status.facts.at - listed_at)
     return None

@@ -1,9 +1,8 @@
 """Keeps `status` from raising an alarm about what a new HSM or cluster cannot have yet.
 
 A new HSM has no CloudWatch metrics for some minutes, a cluster that was just restored has no HSMs, and a new cluster's
-first backup takes a while. `cluster_status` passes all its problems through `allow_time_to_start`, which gives these
-the severity *pending*. Each allowance needs evidence that the thing is new, and expires, so an old HSM without metrics
-is still reported.
+first backup takes a while. A running operation may also have planned that there are too few HSMs for now. All that is
+*pending*. Each allowance needs evidence, and expires, so an old HSM without metrics is still reported.
 
 Two causes can mean that CloudWatch has no values for an HSM yet:
 
@@ -26,6 +25,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.backup import was_restored_within
+from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
@@ -53,16 +53,7 @@ def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
 
 
 def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[Problem]:
-    """Yield the problems, with those that only need time changed to pending.
-
-    Three kinds of problem only need time:
-
-    - Missing metrics, if every HSM that lacks them is known to have just joined (`facts.new_hsms`). The new sentence
-      says that counts are not known yet. That would be false for a NOT_SEEN problem whose HSMs already have a value of
-      the count, so such a problem keeps its own sentence.
-    - Too few HSMs, if the cluster was just restored and waits for its first HSMs.
-    - A missing backup, if AWS is creating the first one.
-    """
+    """Yield the problems, with those that only need time changed to pending."""
     cluster_id = facts.cluster.cluster_id
     for problem in problems:
         ids_without_metrics = hsms_without_metrics(problem, facts)
@@ -84,12 +75,20 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
                     suggestion=Fix(command=Command("status", cluster=cluster_id), says="check again in 5 minutes")
                 ),
             )
+        elif facts.planned and _is_planned(problem, facts.planned, facts):
+            yield replace(problem, severity=StatusSeverity.PENDING, says=f"{problem.brief} while {facts.planned.says}")
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
         elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says="AWS is creating the first backup")
         else:
             yield problem
+
+
+def _is_planned(problem: Problem, planned: PlannedChange, facts: Facts) -> bool:
+    """Return whether a problem is a lack of HSMs or zones that the running operation explains."""
+    is_about_size = problem.cause is Cause.TOO_FEW and problem.topic in (StatusTopic.HSM, StatusTopic.ZONES)
+    return is_about_size and planned.explains_size(facts.cluster, facts.size)
 
 
 def _awaits_first_backup(facts: Facts) -> bool:

@@ -283,7 +283,7 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
         unseen = from_details(problem.finding.details)
         if unseen and problem.standing is ProblemStanding.OLD and not (facts.clients and facts.cluster.hsms):
             continue  # the host or the HSMs that it could not read are gone
-        if unseen and (facts.parking or facts.is_only_counted):
+        if unseen and (facts.parking or facts.is_only_counted or not facts.cluster.state.in_service):
             continue  # there is nothing to read
         if unseen and _is_lack_of_access(problem, unseen, facts):
             continue

@@ -160,7 +160,7 @@ def require_keys(report: CoverageReport, required: RequiredUsers) -> CoverageRep
     new. If nobody logged in and a user is not accepted, an empty scope stands in, so that the finding can name users.
     """
     evidence = report.evidence
-    if required.is_only_counted or evidence.needs_no_login:
+    if required.is_only_counted or evidence.needs_no_login or report.postponed_by:
         return report
     scope = evidence.key_scope
     if scope is None and any(not other.accepted for other in evidence.unlisted):

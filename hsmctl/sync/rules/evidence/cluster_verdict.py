@@ -87,6 +87,8 @@ class CoverageReport:
     """The cluster's open problems after this check, including those that it could not see."""
     parking: Parking | None = None
     """Set if the cluster was scaled to no HSMs, so that its keys exist only in a backup."""
+    postponed_by: str = ""
+    """Set if no key could be listed because the cluster is being parked or brought up: a clause that says so."""
 
     @property
     def notes(self) -> tuple[Observation, ...]:
@@ -138,6 +140,8 @@ class CoverageReport:
         evidence = self.evidence
         if self.parking:
             return f"The cluster is {self.parking.says}"
+        if self.postponed_by:
+            return "The cluster is out of service, as planned"
         hsms = pluralize(len(evidence.active), "HSM")
         if scope := evidence.key_scope:
             return f"No differences found in {scope.keys}, on {hsms}"
@@ -170,6 +174,8 @@ class CoverageReport:
         evidence = self.evidence
         if evidence.keys is None:
             what = "Keys" if evidence.users is not None else "Keys, users and policies"
+            if self.postponed_by:
+                return f"{what} were not listed, because {self.postponed_by}."
             if evidence.has_all_key_counts:
                 return f"{what} were not listed, only counted. {self.gap_limit}".strip()
             return f"{what} were not listed."

@@ -1,0 +1,30 @@
+"""Finds the running operation that may explain what a check has seen; `rules/planned_change.py` decides."""
+
+from __future__ import annotations
+
+import logging
+from datetime import datetime
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.change.running import examine_open_operations
+from hsmctl.cluster.rules.planned_change import PlannedChange, find_planned_change
+from hsmctl.connection import Service
+
+_logger = logging.getLogger(__name__)
+
+
+class PlannedChanges(Service):
+    """Reads the journal and the locks. That can cost requests, so ask only when something needs explaining."""
+
+    def find(self, cluster: Cluster, began: datetime) -> PlannedChange | None:
+        """Return the change of HSMs that was running during a check which began then; None if none is known."""
+        try:
+            operations = self.connection.operations.current()
+            interrupted = examine_open_operations(self.connection.operations, operations).interrupted
+        except HsmctlError as error:
+            _logger.info("the running operations were not read: %s", error)
+            return None
+        return find_planned_change(
+            cluster, [operation for operation in operations if operation not in interrupted], began
+        )

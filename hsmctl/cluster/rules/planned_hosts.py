@@ -1,0 +1,41 @@
+"""Keeps the check of a client host from blaming it for what a running change of HSMs has planned."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.findings import FindingLevel
+from hsmctl.cluster.rules.planned_change import PlannedChange
+from hsmctl.host.rules.client_check import AVAILABILITY, ClientFinding, ClientState
+from hsmctl.host.rules.serving import hsm_addresses
+
+
+def may_be_planned(finding: ClientFinding) -> bool:
+    """Return whether a finding is a fault of a kind that a change of HSMs can cause."""
+    return finding.level is not FindingLevel.OK and finding.what in ("addresses", AVAILABILITY)
+
+
+def with_planned_change(
+    findings: Sequence[ClientFinding], state: ClientState, cluster: Cluster, planned: PlannedChange
+) -> tuple[ClientFinding, ...]:
+    """Return a host's findings, of which those that the change explains say so, and ask for nothing."""
+    explained: set[tuple[str, str]] = set()
+    for component in state.components:
+        entry = component.configuration.entry_for(cluster.cluster_id) if component.configuration else None
+        if entry is None or not planned.explains_addresses(cluster, entry.addresses):
+            continue
+        aspects = ["addresses"]
+        if planned.suspends_service(cluster):
+            aspects.append(AVAILABILITY)
+        if hsm_addresses(cluster).isdisjoint(entry.addresses):  # it is still to be set up
+            aspects += ("connection", "CA")
+        explained.update((component.name, aspect) for aspect in aspects)
+
+    def excuse(finding: ClientFinding) -> ClientFinding:
+        if finding.level is FindingLevel.OK or (finding.component, finding.what) not in explained:
+            return finding
+        return replace(finding, level=FindingLevel.OK, says=f"not judged, because {planned.says}", fix="")
+
+    return tuple(map(excuse, findings))
