@@ -15,14 +15,17 @@ from support.command_run import Ran
 from support.healthy.checks import CRON_LINE, NAGIOS_LINES
 from support.model.timeline import MINUTE
 from support.routine.world import UNTOUCHED_KEY, RoutineWorld
-from support.world import CLUSTER
+from support.world import CLUSTER, HSMS
 
 EXPORTER = "metrics write hsmctl.prom --sync-every 5m --require-keys"
 """The line of `metrics unit`. The alert rules fire on the levels that it writes."""
 OPEN_UI = "ui"
 BASELINE = "sync check orders --baseline keys.json"
-ALWAYS = (EXPORTER, CRON_LINE, "status --all", "status")
+EVERY_CHECK = "status --all"
 IN_TURN = (
+    EXPORTER,
+    EVERY_CHECK,
+    "status --host",
     OPEN_UI,
     *NAGIOS_LINES,
     f"{CRON_LINE} -o junit",
@@ -30,7 +33,7 @@ IN_TURN = (
     "sync watch orders --count 1",
     "client check --cluster orders",
 )
-"""One of these runs at each moment of a job, unless the watch is thorough."""
+"""The cron line and `status` run at every look, and one of these. A thorough watch runs them all."""
 _RAISED_LEVEL = re.compile(r"^hsmctl_problem_level\{.*\} [123]", re.MULTILINE)
 _LONGEST_PAUSE = 5 * MINUTE
 
@@ -44,25 +47,28 @@ class Watch:
         self._machine = machine
         self._is_thorough = is_thorough
         self._turns = cycle(IN_TURN)
-        self._faults = cycle(FAULTS)
+        self._faults = cycle(turn for fault in FAULTS for turn in ([fault], []))
         self._seen = ""
         self._seen_at = 0.0
         self._ui = ContextSession(world.hsmctl(folder=world.folder / machine), lambda _: None)
-        saved = world.type("sync check orders --save-baseline keys.json", machine)
-        self._has_baseline = saved.code == 0
+        self._has_baseline = bool(world.orders.hsms)
+        if self._has_baseline:
+            saved = world.type("sync check orders --save-baseline keys.json", machine)
+            assert saved.code == 0, saved.out + saved.err
 
     def is_due(self) -> bool:
         """Whether something has changed since the last look, or that is long ago."""
         return self._present() != self._seen or self._world.clock.monotonic() - self._seen_at >= _LONGEST_PAUSE
 
     def look(self) -> list[str]:
-        """Run the monitors, and return their alarms. Then run them over a fault."""
+        """Run the monitors, and return their alarms. Every second look runs them over a fault too."""
         self._seen = self._present()
         self._seen_at = self._world.clock.monotonic()
-        answers = {
-            line: self._read(line) for line in (*ALWAYS, *(IN_TURN if self._is_thorough else [next(self._turns)]))
-        }
-        for fault in FAULTS if self._is_thorough else [next(self._faults)]:
+        lines = list(IN_TURN) if self._is_thorough else [next(self._turns)]
+        if self._are_hosts_outdated():
+            lines.append(EVERY_CHECK)
+        answers = {line: self._read(line) for line in dict.fromkeys((*lines, CRON_LINE, "status"))}
+        for fault in FAULTS if self._is_thorough else next(self._faults):
             self._try_fault(fault)
         return [f"{line} -> {ran.code}\n{ran.out}{ran.err}" for line, ran in answers.items() if ran.code]
 
@@ -70,6 +76,9 @@ class Watch:
         """It was asked to report changes, so only what it leaves to the other monitors counts."""
         if self._has_baseline and self._world.orders.active_hsms:
             self._world.type(BASELINE, self._machine)
+
+    def _are_hosts_outdated(self) -> bool:
+        return {*self._world.clients.hosts["app1"]} != {hsm.address for hsm in self._world.orders.active_hsms}
 
     def _present(self) -> str:
         world = self._world
@@ -137,7 +146,7 @@ def failed_hsm(world: RoutineWorld) -> Expected:
 @contextmanager
 def foreign_address(world: RoutineWorld) -> Expected:
     addresses = world.clients.hosts["app1"]
-    is_served = len(world.orders.active_hsms) > 1 and any(hsm.address in addresses for hsm in world.orders.hsms)
+    is_served = len(world.orders.active_hsms) > 1 and any(hsm.hsm_id in HSMS for hsm in world.orders.hsms)
     world.clients.hosts["app1"] = (*addresses, "10.9.9.9")
     yield {"status --all": "10.9.9.9"} if is_served else {}
     world.clients.hosts["app1"] = addresses

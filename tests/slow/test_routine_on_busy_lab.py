@@ -1,0 +1,81 @@
+"""The manual's scheduled lines stay quiet on a busy lab with a key store, while another machine does twenty jobs."""
+
+import os
+import shlex
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle
+
+import pytest
+from support.forked_runs import hsmctl
+from support.healthy.checks import CRON_LINE, NAGIOS_LINES
+from support.lab.rehearsal import rehearsal
+from support.routine.watch import EXPORTER
+
+pytestmark = pytest.mark.slow
+
+SCHEDULED = (CRON_LINE, *NAGIOS_LINES, EXPORTER, "status --all")
+JOBS = (
+    "key generate aes --label data",
+    "key generate ec --label signer",
+    "user create billing --role crypto-user",
+    "key share data --with billing",
+    "key rotate data --rename-old data-old",
+    "key disable data-old",
+    "key delete data-old --now retired --confirm {end}",
+    "key rename data archive",
+    "key unshare archive --with billing",
+    "user change-password billing --confirm {end}",
+    "cluster tag {cluster} owner=payments",
+    "backup retain {backup}",
+    "backup release {backup}",
+    "kms key create orders --alias receipts",
+    "kms key disable receipts",
+    "kms key enable receipts",
+    "client configure --all",
+    "hsm add --update-clients",
+    "hsm remove {hsm} --update-clients --confirm {end}",
+    "cluster modify --retention 60 --confirm {end}",
+)
+_PAUSE_SECONDS = 2
+
+
+def say(text: str) -> None:
+    print(text, flush=True)  # noqa: T201 - shown with -s
+
+
+def monitor(folder, stop: threading.Event) -> list[subprocess.CompletedProcess]:
+    """Run the scheduled lines in turn until `stop` is set, and then each once more."""
+    environ = os.environ | {"HSMCTL_STATE_HOME": str(folder / "monitor")}
+
+    def run(line: str) -> subprocess.CompletedProcess:
+        ran = subprocess.run(["hsmctl", *shlex.split(line)], env=environ, capture_output=True, text=True, check=False)
+        say(f"  {line} -> {ran.returncode} {ran.stdout + ran.stderr if ran.returncode else ''}")
+        return ran
+
+    runs = []
+    lines = cycle(SCHEDULED)
+    while not stop.wait(_PAUSE_SECONDS):
+        runs.append(run(next(lines)))
+    return [*runs, *map(run, SCHEDULED)]
+
+
+def test_scheduled_lines_are_quiet_during_twenty_jobs():
+    with rehearsal("--hsms 2 --seed-keys 2 --workload --delay 10") as lab, ThreadPoolExecutor(1) as pool:
+        lab.add_settings(f'state = "s3://hsmctl-lab/team"\npasswords.billing = {{ file = "{lab.folder}/billing" }}')
+        lab.add_settings('count_only_users = ["batch_cu"]')
+        for line in ("kms store create orders", "kms store connect orders", "kms key create orders --alias invoices"):
+            hsmctl(line)
+        ids = {noun: hsmctl(f"{noun} list -o name").out.split()[0] for noun in ("cluster", "hsm", "backup")}
+        stop = threading.Event()
+        watching = pool.submit(monitor, lab.folder, stop)
+        try:
+            for job in JOBS:
+                say(job)
+                hsmctl(job.format(**ids, end=ids["cluster"][-6:]), seconds=1800)
+        finally:
+            stop.set()
+        runs = watching.result()
+        say(f"{len(JOBS)} jobs, {len(runs)} scheduled runs")
+        assert [ran.args for ran in runs if ran.returncode] == []
