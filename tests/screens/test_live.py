@@ -49,7 +49,6 @@ REPEATED = (
     "replication-cut",
     "certificate-wrong",
     "certificate-expired",
-    "client-strict-list",
 )
 DISTINCT_FAULTS = list({fault: name for name, fault in FAULTS.items() if name not in REPEATED}.values())
 """One name for each thing that the lab's faults do to the world."""

@@ -123,8 +123,8 @@ def _moved(world: FaultyWorld) -> None:
 
 
 def _replaced(world: FaultyWorld) -> None:
-    """The HSM has no key count yet, and a moment ago another was seen in its place."""
-    world.estate.keys[SICK] = ()
+    """The HSM has no metrics yet, and a moment ago another was seen in its place."""
+    world.estate.without_metrics.add(SICK)
     store(
         world.history,
         CLUSTER,

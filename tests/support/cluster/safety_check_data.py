@@ -27,6 +27,7 @@ class FakeEstate:
     keys_error: HsmctlError | None = None
     delays: dict[str, timedelta] = field(default_factory=dict)
     """By HSM, how much older than usual its values are."""
+    without_metrics: set[str] = field(default_factory=set)
     sick: set[str] = field(default_factory=set)
     """HSMs that CloudWatch reports as unhealthy."""
     sick_error: HsmctlError | None = None
@@ -68,6 +69,8 @@ class FakeMetrics:
         return {name: self._values(name, metric) for name in hsm_ids}
 
     def _values(self, name: str, metric: str) -> list[Sample]:
+        if name in self.estate.without_metrics:
+            return []
         known: Mapping[str, Sequence[float]] = {
             KEY_COUNT_METRIC: self.estate.keys.get(name, (5.0,)),
             UNHEALTHY: (float(name in self.estate.sick),),
