@@ -27,7 +27,6 @@ from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts
 from hsmctl.posture.rules.iam_access import Access, access, fits_service, grants, statements_covering
 from hsmctl.posture.rules.iam_rules import CHANGE_ACTIONS, DELETE_ACTIONS, OPEN_PORT_ACTIONS, READ_SECRET_ACTIONS
 from hsmctl.posture.rules.identity import PolicyStatement, Principal
-from hsmctl.posture.rules.log_rules import retention_text
 from hsmctl.posture.rules.records import AuditLogGroup, MetricAlarm, Trail
 from hsmctl.posture.rules.snapshot_kinds import SNAPSHOT_VERSION, ObjectKind, SnapshotObject
 from hsmctl.posture.rules.trail_rules import selects_changes
@@ -251,7 +250,7 @@ def _network_rules(group_id: str, direction: str, permission: Permission) -> _Ra
 
 
 def _audit_log_objects(cluster: Cluster, group: AuditLogGroup) -> _RawObjects:
-    yield ObjectKind.AUDIT_LOG, f"/aws/cloudhsm/{cluster.cluster_id}", {"kept": retention_text(group.kept_days)}
+    yield ObjectKind.AUDIT_LOG, f"/aws/cloudhsm/{cluster.cluster_id}", {"days kept": group.kept_days or "forever"}
 
 
 def _key_store_objects(stores: Sequence[KeyStore]) -> _RawObjects:

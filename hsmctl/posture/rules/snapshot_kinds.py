@@ -223,7 +223,7 @@ KINDS: Mapping[str, KindDeclaration] = {
     ObjectKind.AUDIT_LOG: KindDeclaration(
         topic="audit log retention",
         scope=KindScope.CLUSTER,
-        values={"kept": ("PutRetentionPolicy", "DeleteRetentionPolicy")},
+        values={"days kept": ("PutRetentionPolicy", "DeleteRetentionPolicy")},
         added_by=("CreateLogGroup",),
         removed_by=("DeleteLogGroup",),
         service="logs",
