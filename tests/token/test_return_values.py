@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from hsmctl.agent.ckr import RETURN_VALUES, ckr_name
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import CATALOGUE, Ckr, explain
+from hsmctl.token.rules.token_errors import token_error
 
 
 @pytest.mark.parametrize(("name", "number"), RETURN_VALUES.items())
@@ -35,3 +37,8 @@ def test_unknown_return_values_are_not_explained() -> None:
 
 def test_a_decimal_number_may_have_leading_zeros():
     assert explain("00160").name == "CKR_PIN_INCORRECT"
+
+
+def test_a_cluster_that_cannot_be_reached_is_not_said_to_refuse() -> None:
+    error = token_error(Replica(name="orders"), "app", "CKR_GENERAL_ERROR", "C_Initialize failed")
+    assert str(error).startswith("could not use orders: C_Initialize failed")

@@ -47,6 +47,8 @@ _NON_CLOUDHSM_HINTS = {
     + Command("config show", cluster=None),
 }
 """The next step on other tokens than CloudHSM."""
+_NO_REFUSALS = frozenset({"CKR_GENERAL_ERROR", "CKR_DEVICE_ERROR", "CKR_DEVICE_REMOVED"})
+"""What a library also returns if it reaches no HSM."""
 _ABOUT_CLOUDHSM = re.compile(r"cloudhsm|\bHSM|AWS|user guide|read/write|hsmctl (hsm|net|cluster|quorum|user|sync)")
 """Matches a hint that makes sense only on CloudHSM."""
 _HEX_DUMP = re.compile(r"(?:[0-9A-Fa-f]{2}[ :]?){9,}|(?:[^ ] ){8,}")
@@ -108,7 +110,8 @@ def token_error(replica: Replica, user: str, ckr: str, what: str, library_output
     hint = _next_step(replica, name, entry.next_step if entry else Command("token doctor", cluster=SAME_CLUSTER))
     if library_output and library_of(replica) is LibraryKind.OTHER:
         hint = _DIAGNOSIS[LibraryKind.OTHER]
-    return DeviceError(f"{replica.name} refused", f"{what}: {name}{quoted_output}", hint, ckr=name)
+    summary = f"could not use {replica.name}" if name in _NO_REFUSALS else f"{replica.name} refused"
+    return DeviceError(summary, f"{what}: {name}{quoted_output}", hint, ckr=name)
 
 
 def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
