@@ -92,6 +92,8 @@ class CollectedAnswers:
         self._deadline = self._clock.monotonic() + _SHARE_OF_TIME_LIMIT * seconds_left()
         self._shared_answers = shared_answers
         self._answers: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
+        self.responses: dict[NetworkQuery, NetworkAnswer | NetworkFailure] = {}
+        """The response to every query, also to those that are not part of the snapshot."""
 
     def fully_requested_objects(self, choose_accounts: ChooseAccounts) -> set[NeededObject]:
         """Return the objects that were requested from every account that is now known to see them.
@@ -105,7 +107,12 @@ class CollectedAnswers:
             if all(needed_object in self._asked.get(account, ()) for account in choose_accounts(needed_object))
         }
 
-    def ask(self, needed: set[NeededObject], choose_accounts: ChooseAccounts | None = None) -> None:
+    def ask(
+        self,
+        needed: set[NeededObject],
+        choose_accounts: ChooseAccounts | None = None,
+        searches: Collection[NetworkQuery] = (),
+    ) -> None:
         """Send the queries of one round to all accounts in parallel, and store the responses.
 
         Each account is asked only for the objects that it was not asked for in an earlier round. A query that another
@@ -115,6 +122,7 @@ class CollectedAnswers:
         Args:
             needed: All objects that this round needs, including those of earlier rounds.
             choose_accounts: Selects the accounts to query for each object. None queries only the caller's account.
+            searches: Further queries, whose responses stay out of the snapshot.
         """
         new_by_account: dict[str, set[NeededObject]] = {}
         for needed_object in needed:
@@ -127,16 +135,15 @@ class CollectedAnswers:
             self._asked[account] |= new_objects
             queries += _build_queries(new_objects, needed, "" if account == self.home else account)
         self.requested |= needed
-        for query in queries:
-            if query in self._shared_answers:
-                self._answers[query] = self._shared_answers[query]
-        open_queries = [query for query in queries if query not in self._answers]
+        self.responses |= {query: self._shared_answers[query] for query in queries if query in self._shared_answers}
+        open_queries = [query for query in dict.fromkeys((*queries, *searches)) if query not in self.responses]
         for query, outcome in fan_out(open_queries, self._read, clock=self._clock, deadline=self._deadline):
             if isinstance(outcome, Failed):
                 action = ACTIONS.get(query.kind, query.kind)
-                self._answers[query] = NetworkFailure(action=action, why=str(outcome.error), denied=False)
+                self.responses[query] = NetworkFailure(action=action, why=str(outcome.error), denied=False)
             else:
-                self._answers[query] = outcome.value
+                self.responses[query] = outcome.value
+        self._answers.update({query: self.responses[query] for query in queries})
         self._drop_failed_accounts()
         self._shared_answers.update(self._answered_queries())
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -25,14 +25,17 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers, ask_ahead
 from hsmctl.net.endpoints import Endpoints
+from hsmctl.net.explain import explain, load
 from hsmctl.net.io.aws_network import AwsNetwork
-from hsmctl.net.needed_objects import AnswersSoFar, client_objects, fully_listed_groups_and_subnets
+from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, client_objects, fully_listed_groups_and_subnets
 from hsmctl.net.next_queries import needed_objects
 from hsmctl.net.other_accounts import drop_incomplete_sections
+from hsmctl.net.place_search import PlaceSearch
 from hsmctl.net.query_accounts import QueryAccounts
 from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.exposure import Registered, allowed_clients
+from hsmctl.net.rules.fix_trial import may_harm_others
 from hsmctl.net.rules.snapshot import Snapshot, read_snapshot
 
 MAX_CONSISTENT_SPAN = timedelta(seconds=30)
@@ -62,6 +65,10 @@ class Collection:
     newest: datetime
     listed: tuple[str, ...] = ()
     """The security groups and subnets of which all interfaces were read."""
+    other_clients: tuple[Client, ...] | None = ()
+    """The further registered clients whose paths were read to try a fix; None if that failed."""
+    doubts: Mapping[str, str] = field(default_factory=dict)
+    """For each client behind a summary route, a sentence about a place that could not be searched for it."""
 
     @property
     def holes(self) -> tuple[MissingData, ...]:
@@ -93,6 +100,10 @@ class Collection:
         }
         if len(clients) > 1:
             document["clients"] = clients
+        if self.other_clients is None:
+            document["other_clients_unread"] = True
+        elif self.other_clients:
+            document["other_clients"] = [_client_row(client, (4,)) for client in self.other_clients]
         return document | {
             "hsm": _hsm_row(self.asked),
             "hsms": [_hsm_row(hsm) for hsm in self.ends.hsms],
@@ -158,13 +169,45 @@ class NetCollector(Service):
             fix = "give --client ID|IP|CIDR, or " + client_hint(self.context, "source")
             raise UsageError("no client to check", "none is given, and no client of the context has a source", fix)
         selected_hsm = _selected_hsm(ends.cluster, hsm_id)
+        if shared_answers is None:
+            shared_answers = {}
+        registered = self._registered_clients(ends.cluster)
+        ends = replace(ends, clients=tuple(client.with_links_of(registered) for client in ends.clients))
+        collection = self._read(ends, selected_hsm, port, shared_answers)
+        asked_names = {client.name for client in ends.clients}
+        others = tuple(client for client in registered if client.name not in asked_names)
+        if others and not ends.members and _has_fix_to_try(collection):
+            return self._add_other_clients(collection, others, shared_answers)
+        return collection
+
+    def _registered_clients(self, cluster: Cluster) -> list[Client]:
+        clients = []
+        for entry in self.connection.context_of(cluster).clients:
+            with suppress(UsageError):  # a wrong source is reported when that client is checked
+                clients.append(replace(parse_client_source(entry.source), links=entry.links))
+        return clients
+
+    def _add_other_clients(
+        self, collection: Collection, others: tuple[Client, ...], shared_answers: SharedAnswers
+    ) -> Collection:
+        """Add the paths of clients that were not asked about, unless a failure there would spoil the answer."""
+        ends = collection.ends
+        families = {*ends.families, *(family for client in others for family in client.families or (4,))}
+        all_ends = replace(ends, clients=(*ends.clients, *others), families=tuple(sorted(families)))
+        wider = self._read(all_ends, collection.asked, collection.port, shared_answers)
+        calls = collection.calls + wider.calls
+        has_lost_section = any(rows and wider.sections.get(name) is None for name, rows in collection.sections.items())
+        has_failed = any(hole.region and not hole.denied for hole in set(wider.unread) - set(collection.unread))
+        if has_lost_section or has_failed:
+            return replace(collection, other_clients=None, calls=calls)
+        return replace(wider, ends=ends, unread=collection.unread, other_clients=others, calls=calls)
+
+    def _read(self, ends: Endpoints, selected_hsm: Hsm, port: int, shared_answers: SharedAnswers) -> Collection:
         caller = self.account.caller()
         network = self.use(AwsNetwork)
         calls_before = network.calls
-        if shared_answers is None:
-            shared_answers = {}
         answers = CollectedAnswers(self.connection, caller, shared_answers)
-        _read_all(answers, ends, self.context)
+        doubts = _read_all(answers, ends, self.context)
         sections, hidden_data = drop_incomplete_sections(answers.sections(), answers.requested, caller.account)
         times = answers.times() or [self.clock.now()]
         return Collection(
@@ -178,6 +221,7 @@ class NetCollector(Service):
             oldest=times[0],
             newest=times[-1],
             listed=fully_listed_groups_and_subnets(answers.requested),
+            doubts=doubts,
         )
 
     def collect_exposure(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
@@ -198,12 +242,13 @@ class NetCollector(Service):
         return replace(full_collection, ends=with_members, calls=first_collection.calls + full_collection.calls)
 
 
-def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> None:
-    """Send rounds of queries until the responses refer to no new object and no new owner of one.
+def _has_fix_to_try(collection: Collection) -> bool:
+    pairs = explain(replace(load(collection.document), families=collection.ends.families, asked=None)).pairs
+    return any(may_harm_others(finding) for pair in pairs for finding in pair.findings)
 
-    The responses accumulate in `answers`, beginning with those that `read_ahead` has requested. Each round parses them
-    into a snapshot, works out which objects the paths need, and asks for each in the accounts that can see it
-    (`choose_accounts`). `answers.home` is the caller's own account.
+
+def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> dict[str, str]:
+    """Send rounds of queries until the responses refer to nothing new; return the doubts of `PlaceSearch`.
 
     An object is *fully requested* once all those accounts have been asked. For example, a response can reveal that a
     subnet which was requested at home belongs to another account; the next round then asks there. The loop ends when
@@ -211,19 +256,25 @@ def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> N
     """
     client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
     answers.take_early_answers(client_objects(ends.clients, ends.region))
+    better_places: set[NeededObject] = set()
     while True:
         snapshot = read_snapshot(answers.sections(), answers.home)
         accounts = QueryAccounts(
             snapshot=snapshot, context=context, client_ids=client_ids, requested=frozenset(answers.requested)
         )
         fully_requested = answers.fully_requested_objects(accounts.choose_accounts)
-        needed = needed_objects(
-            ends,
-            AnswersSoFar(snapshot=snapshot, rows=answers.rows, requested=fully_requested, can_read=accounts.can_read),
+        so_far = AnswersSoFar(
+            snapshot=snapshot, rows=answers.rows, requested=fully_requested, can_read=accounts.can_read
         )
-        if needed <= fully_requested:
-            break
-        answers.ask(needed, accounts.choose_accounts)
+        needed = needed_objects(ends, so_far)
+        search = PlaceSearch(ends, so_far, answers.responses)
+        search.run()
+        if needed <= fully_requested:  # until then, a link may turn out to have a narrower route
+            better_places |= search.needed.all
+        needed |= better_places
+        if needed <= fully_requested and not search.queries:
+            return search.doubts
+        answers.ask(needed, accounts.choose_accounts, search.queries)
 
 
 def _selected_hsm(cluster: Cluster, hsm_id: str | None) -> Hsm:
@@ -254,6 +305,8 @@ def _client_row(client: Client, families: Sequence[int]) -> dict[str, object]:
         row["vpc"] = client.vpc_id
     if client.platform:
         row["platform"] = client.platform
+    if client.links:
+        row["links"] = list(client.links)
     row["family"] = family
     return row
 

@@ -9,6 +9,7 @@ and `snapshot` with the describe_* responses. Other keys are ignored.
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Hsm, HsmState
@@ -46,6 +47,9 @@ class Inquiry:
     """The interface ids of all the cluster's HSMs, including HSMs that are not checked."""
     region: str = ""
     """The cluster's region, "" if unknown."""
+    all_clients: tuple[Client, ...] | None = ()
+    """The clients that no fix may harm, whichever are checked; None if their paths could not be read."""
+    all_hsms: tuple[Hsm, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,9 +90,12 @@ def load(document: object) -> Inquiry:
     snapshot = _read_snapshot(row.row("snapshot"), hsms)
     interfaces = snapshot.interfaces or {}
     subnet_ids = [interfaces[hsm.eni_id].subnet_id for hsm in hsms if hsm.eni_id in interfaces]
+    all_clients = tuple(_read_client(client, platform) for client in (*clients, *row.rows("other_clients")))
     return Inquiry(
         snapshot=snapshot,
-        clients=tuple(_read_client(client, platform) for client in clients),
+        clients=all_clients[: len(clients)],
+        all_clients=None if row.flag("other_clients_unread") else all_clients,
+        all_hsms=hsms,
         hsms=hsms,
         asked=selected_hsm,
         ports=_read_ports(row),
@@ -125,15 +132,33 @@ def explain(inquiry: Inquiry) -> NetReport:
 
 def finish_fixes(inquiry: Inquiry, pairs: tuple[PairResult, ...]) -> tuple[PairResult, ...]:
     """Return the results with only the fixes that pass their trial, ready to be run."""
-    clients = {client.name: client for client in inquiry.clients}
-    hsms = {hsm.hsm_id: hsm for hsm in (inquiry.asked, *inquiry.hsms) if hsm}
+    clients = {client.name: client for client in (*(inquiry.all_clients or ()), *inquiry.clients)}
+    hsms = {hsm.hsm_id: hsm for hsm in (inquiry.asked, *inquiry.all_hsms, *inquiry.hsms) if hsm}
 
-    def check_again(snapshot: Snapshot, pair: PairResult) -> PairResult:
-        changed = replace(inquiry, snapshot=snapshot, ports=(pair.port,))
-        return _explain_hsm(changed, clients[pair.client], hsms[pair.hsm], pair.family)[0]
+    def check_again(snapshot: Snapshot, earlier: Sequence[PairResult]) -> Iterator[PairResult]:
+        open_paths = OpenPaths(snapshot) if len(earlier) > 1 else None
+        for pair in earlier:
+            changed = replace(inquiry, snapshot=snapshot, ports=(pair.port,))
+            yield _explain_hsm(changed, clients[pair.client], hsms[pair.hsm], pair.family, open_paths)[0]
 
-    ranges = {name: client.address.host if client.address else client.cidr for name, client in clients.items()}
-    trial = FixTrial(snapshot=inquiry.snapshot, pairs=pairs, check_again=check_again, client_ranges=ranges)
+    def other_pairs() -> list[PairResult] | None:
+        if inquiry.all_clients is None:
+            return None
+        checked = {(pair.client, pair.hsm, pair.family) for pair in pairs}
+        open_paths = OpenPaths(inquiry.snapshot)
+        return [
+            pair
+            for client in clients.values()
+            for hsm in hsms.values()
+            for family in _families(client, ())
+            if (client.name, hsm.hsm_id, family) not in checked
+            for pair in _explain_hsm(inquiry, client, hsm, family, open_paths)
+        ]
+
+    ranges = {name: client.range for name, client in clients.items()}
+    trial = FixTrial(
+        snapshot=inquiry.snapshot, pairs=pairs, check_again=check_again, client_ranges=ranges, other_pairs=other_pairs
+    )
     return make_fixes_runnable(inquiry.snapshot, trial.withhold_unsafe_fixes(), inquiry.region)
 
 
@@ -200,6 +225,7 @@ def _read_client(row: Row, platform: str) -> Client:
         vpc_id=row.text("vpc"),
         platform=row.text("platform") or platform,
         family=_read_family(row),
+        links=row.texts("links"),
     )
 
 

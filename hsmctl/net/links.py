@@ -17,7 +17,7 @@ from hsmctl.net.explain import Inquiry
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client
-from hsmctl.net.rules.finding import FindingCode, NetFinding, PairResult
+from hsmctl.net.rules.finding import FindingCode, HopKind, NetFinding, PairResult
 from hsmctl.net.rules.link_history import LinkHistory, link_history
 from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
@@ -29,6 +29,7 @@ _HIDING_LINKS = (
     FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE,
     FindingCode.TGW_NAT_OPAQUE,
     FindingCode.LINK_ROUTES_OPAQUE,
+    FindingCode.LINK_SUMMARY_ROUTE,
 )
 """The finding codes which mean that part of a path, and any link in it, could not be read."""
 
@@ -64,6 +65,16 @@ def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
                 return finding
         if not pair.link:
             return pair.primary
+    return None
+
+
+def peering_fix(link_id: str, pairs: Sequence[PairResult]) -> str | None:
+    """Return the first fix of `net explain` for a VPC peering that is down; None for any other link."""
+    for pair in pairs:
+        if any(hop.kind is HopKind.PEERING and hop.id == link_id for hop in (*pair.forward.hops, *pair.reply.hops)):
+            for finding in pair.findings:
+                if finding.code in (FindingCode.PCX_NOT_ACTIVE, FindingCode.RT_BLACKHOLE):
+                    return finding.fix
     return None
 
 

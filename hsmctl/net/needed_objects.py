@@ -147,10 +147,8 @@ class NeededObjects:
 
         While the region is unknown, ask for the attachment and return an empty string.
         """
-        for _, row in self._answers.rows(NetworkKind.TRANSIT_PEERINGS):
-            for side in (row.get("RequesterTgwInfo"), row.get("AccepterTgwInfo")):
-                if isinstance(side, dict) and side.get("TransitGatewayId") == attachment.resource_id:
-                    return text(side, "Region")
+        if known_region := far_region((row for _, row in self._answers.rows(NetworkKind.TRANSIT_PEERINGS)), attachment):
+            return known_region
         self.add(NetworkKind.TRANSIT_PEERINGS, region, SelectBy.BY_ID, attachment.id)
         return ""
 
@@ -176,6 +174,15 @@ class NeededObjects:
                 if _is_up(row):
                     interface_id = text(row, "virtualInterfaceId")
                     self.add(NetworkKind.VIRTUAL_INTERFACE_ROUTES, interface_region, SelectBy.BY_ID, interface_id)
+
+
+def far_region(peering_rows: Iterable[JsonObject], attachment: Attachment) -> str:
+    """Return the region of the gateway behind a peering attachment; empty if the rows do not name it."""
+    for row in peering_rows:
+        for side in (row.get("RequesterTgwInfo"), row.get("AccepterTgwInfo")):
+            if isinstance(side, dict) and side.get("TransitGatewayId") == attachment.resource_id:
+                return text(side, "Region")
+    return ""
 
 
 def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:

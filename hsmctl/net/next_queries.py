@@ -172,6 +172,8 @@ class _Round:
                     self._follow_subnet(hsm.subnet, client_end)
                 elif client.cidr is None or not self._snapshot.vpc_cidr_at(hsm.vpc_id, client_end.address):
                     self._follow_outside(client_end, hsm)
+                    if client.links:  # they need not be on the reply's way
+                        self._follow_site_gateways(hsm.vpc_id, client_end)
 
     def _follow_outside(self, client: Endpoint, hsm: Endpoint) -> None:
         """Follow the reply to an address that no known subnet has, and look for it in the connected networks.

@@ -161,7 +161,7 @@ def test_behind_a_hidden_gateway_the_client_may_have_an_admitted_group():
     by_group(organization.document)
     verdict, findings = explained(organization, {})
     assert (verdict, codes(findings)) == ("unknown", {"CROSS_ACCOUNT_OPAQUE"})
-    assert "ONPREM_UNVERIFIABLE" not in run(organization, {}, "net", "explain").out
+    assert "ONPREM_UNVERIFIABLE" not in run(organization, {}, "net", "explain", "-o", "wide").out
 
 
 def test_a_participants_address_is_unknown_although_its_range_is_admitted():

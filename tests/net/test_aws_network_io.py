@@ -191,6 +191,19 @@ def test_many_ids_are_split_over_as_few_filters_as_possible(reader: AwsNetwork, 
     assert rows(reader.read(query(NetworkKind.INTERFACES, SelectBy.BY_ID, *ids))) == []
 
 
+def test_a_partition_without_managed_resources_is_asked_again(reader: AwsNetwork, ec2: Stubber) -> None:
+    ec2.add_client_error("describe_instances", "UnknownParameter")
+    ec2.add_response("describe_instances", {}, {"Filters": [{"Name": "instance-id", "Values": ["i-1"]}]})
+    assert rows(reader.read(query(NetworkKind.INSTANCES, SelectBy.BY_ID, "i-1"))) == []
+
+
+def test_of_a_services_description_only_the_kind_is_kept(reader: AwsNetwork, ec2: Stubber) -> None:
+    described = {"Description": "Amazon EKS secret-project", "RequesterManaged": True}
+    ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": [described]})
+    (kept,) = rows(reader.read(query(NetworkKind.INTERFACES, SelectBy.BY_ID, "eni-1")))
+    assert kept["Description"] == "Amazon EKS "
+
+
 def test_each_address_family_and_gateway_type_has_its_own_filter(reader: AwsNetwork, ec2: Stubber) -> None:
     for name, value in (("addresses.private-ip-address", "10.0.0.1"), ("ipv6-addresses.ipv6-address", "2600::1")):
         asked = {"Filters": [{"Name": name, "Values": [value]}], "MaxResults": 1000, "IncludeManagedResources": True}

@@ -1,4 +1,4 @@
-"""Three properties of every scenario: other networks change nothing, names agree, and fixes harm nobody."""
+"""Properties of every scenario: other networks change nothing, names agree, and fixes harm nobody."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ import pytest
 from support.net.collected_networks import answers, collect
 from support.net.connectivity import NAMES, Document, row, scenario
 from support.net.network_cases import SITE
-from support.net.network_rows import group
+from support.net.network_rows import acl, group, subnet
 from support.net.network_world import SnapshotNetwork, collected
-from support.net.other_networks import PARTNER, add_client_vpn, add_partner, add_vpc
+from support.net.other_networks import PARTNER, add_client_vpn, add_mute_interface, add_partner, add_summary, add_vpc
 from support.net.printed_commands import fixes, run_command
 
 from hsmctl.net import rules
@@ -72,6 +72,49 @@ def test_all_names_of_a_host_agree(name: str) -> None:
         renamed = json.loads(json.dumps(snapshot).replace(f'"{host["SubnetId"]}"', '"subnet-host"'))
         pairs = answers(collect(document, SnapshotNetwork(renamed), client).document | {"port": document["port"]})
         assert {pair.hsm: pair.verdict for pair in pairs} == expected, client
+
+
+def verdicts_of(document: Document, *clients: str) -> list[str]:
+    """The verdicts of clients that are read one by one, so that none shows where another is."""
+    collections = [collect(document, SnapshotNetwork(document["snapshot"]), client) for client in clients]
+    return [pair.verdict for collection in collections for pair in answers(collection.document)]
+
+
+@pytest.mark.parametrize("name", IN_A_VPC)
+def test_an_endpoint_or_the_subnet_of_an_attachment_changes_no_verdict(name: str) -> None:
+    document = scenario(name)
+    own_subnet = row(document, "Subnets", row(document, "NetworkInterfaces", document["client"]["id"])["SubnetId"])
+    cidr = own_subnet["CidrBlock"]
+    start = cidr.rsplit(".", 2)[0]
+    clients = (cidr, f"{start}.0.0/20")
+    alone = verdicts_of(document, *clients)
+    add_mute_interface(
+        document, own_subnet["SubnetId"], cidr.replace(".0/24", ".200"), {"InterfaceType": "vpc_endpoint"}
+    )
+    document["snapshot"]["Subnets"].append(subnet("sn-a", own_subnet["VpcId"], f"{start}.15.0/28"))
+    document["snapshot"]["NetworkAcls"].append(acl("acl-a", own_subnet["VpcId"], ["sn-a"], []))
+    of_attachment = {"NetworkInterfaceId": "eni-a", "InterfaceType": "transit_gateway", "Groups": []}
+    add_mute_interface(document, "sn-a", f"{start}.15.5", of_attachment)
+    assert verdicts_of(document, *clients) == alone
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+@pytest.mark.parametrize("name", [name for name in IN_A_VPC if scenario(name)["client"]["id"] == "eni-c"])
+def test_a_summary_route_makes_no_client_in_a_vpc_reachable(name: str, is_connected: bool) -> None:
+    document = add_summary(scenario(name))
+    snapshot = document["snapshot"]
+    for routes in (row(document, "RouteTables", "rtb-h")["Routes"], snapshot["TgwRoutes"].get("tgw-rtb-1") or []):
+        routes[:] = [route for route in routes if route.get("DestinationCidrBlock") != "10.1.0.0/16"]
+    if not is_connected:
+        snapshot["VpcPeeringConnections"].clear()
+        for section in ("TransitGatewayAttachments", "TransitGatewayVpcAttachments"):
+            snapshot[section] = [kept for kept in snapshot[section] if "att-c" not in kept.values()]
+    assert "reachable" not in verdicts_of(document, "10.1.11.5", "10.1.11.0/24")
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if scenario(name)["expect"]["verdict"] == "REACHABLE"])
+def test_a_summary_route_changes_no_healthy_scenario(name: str) -> None:
+    assert verdicts(add_summary(scenario(name))) == verdicts(scenario(name))
 
 
 @pytest.mark.parametrize("start", ["10.44", "10.1"], ids=["another range", "the client's range"])

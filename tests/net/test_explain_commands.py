@@ -120,16 +120,17 @@ def test_many_hsms_get_one_symbol_each_and_many_blocked_paths_are_counted(tmp_pa
     )
 
 
-def test_many_reachable_pairs_take_few_lines_and_keep_their_remarks(tmp_path: Path) -> None:
+def test_many_reachable_pairs_take_one_line(tmp_path: Path) -> None:
     document = scenario("transit-group")
     document["hsms"] = [{**document["hsm"], "HsmId": f"hsm-{number}"} for number in range(32)]
     document["ports"] = [2223, 2224, 2225]
     ran = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "--no-color", terminal=True)
     lines = ran.out.splitlines()
     assert lines[0] == "✓ The AWS configuration lets eni-c reach 32 HSMs. To test it: hsmctl net probe"
-    assert "  MTU_RISK, 96 paths: the path allows packets of at most 8500 bytes: if ICMP is" in lines
+    assert len(lines) == 1
     assert max(map(len, lines)) <= 80
     wide = hsmctl(World(), "net", "explain", "--from-snapshot", written(tmp_path, document), "-o", "wide")
+    assert "MTU_RISK: the path allows packets of at most 8500 bytes" in wide.out
     assert "eni-c         tcp/2223-2225 IPv4  " + " ".join(["✓" * 8] * 4) in wide.out.splitlines()
 
 

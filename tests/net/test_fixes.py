@@ -52,7 +52,8 @@ def drop_routes(document: Document) -> None:
 
 def isolate_spokes(document: Document) -> None:
     for table in document["snapshot"]["TgwRoutes"].values():
-        table[:] = [transit_route("10.0.0.0/8", None)]
+        announced = [kept for kept in table if kept["DestinationCidrBlock"] == SITE["addr"]]
+        table[:] = [transit_route("10.0.0.0/8", None), *announced]
 
 
 def move_hsms(document: Document) -> None:
@@ -224,7 +225,7 @@ def test_no_route_leads_to_a_vpn_gateway_whose_links_are_down() -> None:
 @pytest.mark.parametrize(
     ("status", "has_backup", "static", "is_offered"),
     [
-        ("UP", False, False, True),
+        ("UP", False, False, False),
         ("DOWN", False, True, False),
         ("UP", True, False, False),
         ("UP", True, True, False),

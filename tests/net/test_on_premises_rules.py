@@ -210,7 +210,7 @@ def test_a_transit_table_without_the_on_premises_route_says_why() -> None:
     document = scenario("transit-vpn")
     table = document["snapshot"]["TgwRoutes"]["tgw-rtb-1"]
     table.pop()
-    assert deciding(ask(document)) == {FindingCode.TGW_NO_ROUTE}
+    assert deciding(ask(document)) == {FindingCode.LINK_SERVES_OTHERS, FindingCode.TGW_NO_ROUTE}
     document["snapshot"]["TgwPropagations"]["tgw-rtb-1"] = ["att-h"]
     assert deciding(ask(document)) == {FindingCode.TGW_PROPAGATION_MISSING}
     document["snapshot"]["TgwPropagations"]["tgw-rtb-1"] = ["att-h", "att-x"]

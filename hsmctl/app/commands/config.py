@@ -176,6 +176,7 @@ class ClientSettings:
     """Path of cloudhsm-cli on the host; null is the default below /opt/cloudhsm/bin."""
     config_folder: str | None
     """Folder of its configuration; null is /opt/cloudhsm/etc."""
+    links: tuple[str, ...] = ()
     sudo: bool = False
     """Whether its files are changed with sudo."""
     exec: str | None = None
@@ -358,6 +359,7 @@ def _client_settings(entry: ClientEntry) -> ClientSettings:
         source=entry.source or None,
         cli=entry.cli or None,
         config_folder=entry.config_folder or None,
+        links=entry.links,
         sudo=entry.sudo,
         python=entry.python or None,
         cli_mode=entry.cli_mode.value,

@@ -241,6 +241,12 @@ def _check_client(client: ClientEntry) -> Iterator[SettingProblem]:
     if client.source and not _is_network_source(client.source):
         why = f"{client.source!r} is not an instance, network interface, security group, subnet, address or prefix"
         yield SettingProblem("source", why, "write it like i-0a1b2c3d4e5f60718 or 10.0.1.7")
+    for link_id in client.links:
+        if not re.fullmatch(r"(vpn|dxvif)-[\w-]+", link_id):
+            why = f"{link_id!r} is not a VPN connection or a virtual interface"
+            yield SettingProblem("links", why, "write it like vpn-0a1b2c3d4e5f60718 or dxvif-fg5678gh")
+    if client.links and not re.search("[.:]", client.source):
+        yield SettingProblem("links", "only a client on premises has links", "set source to its address or prefix")
     if client.exec and shutil.which(client.exec[0]) is None:
         yield SettingProblem("exec", f"there is no program {client.exec[0]}", "correct the command", is_outside=True)
     if PLACEHOLDER in client.host:

@@ -69,6 +69,8 @@ class ClientEntry:
     port: int | None = None
     source: str = ""
     """Instance, interface, address or prefix in AWS; `net explain` needs it."""
+    links: tuple[str, ...] = ()
+    """The VPN connections and virtual interfaces that lead to a client on premises; empty if routes must tell."""
     cli: str = ""
     """Path of cloudhsm-cli on the host; empty for the default."""
     cli_mode: CliMode = CliMode.AUTO

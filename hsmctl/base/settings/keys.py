@@ -116,6 +116,7 @@ CLIENT_KEYS: Keys = {
     "user": SettingType.TEXT,
     "port": SettingType.PORT,
     "source": SettingType.TEXT,
+    "links": SettingType.TEXTS,
     "cli": SettingType.TEXT,
     "cli_mode": SettingType.CLI_MODE,
     "config_folder": SettingType.TEXT,

@@ -10,12 +10,14 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from ipaddress import ip_network
 from typing import Any
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
+from hsmctl.aws.managed_resources import with_managed_resources
 from hsmctl.base.command import AwsCommand
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, is_admitted, rule_description
@@ -170,11 +172,11 @@ class AwsClusterGroups(Service):
             ec2.revoke_security_group_ingress(GroupId=cluster.security_group, IpPermissions=[rule])
 
     def _interfaces(self, region: str, filter_name: str, value: str) -> Sequence[Mapping[str, Any]]:
-        describe = self.aws.client("ec2", region).describe_network_interfaces
+        describe = partial(with_managed_resources, self.aws.client("ec2", region).describe_network_interfaces)
         filters = [{"Name": filter_name, "Values": [value]}]
         with aws_errors("ec2:DescribeNetworkInterfaces"):
             # In an account with very many interfaces, a request without pages fails.
-            return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000, IncludeManagedResources=True)
+            return rows(describe, "NetworkInterfaces", Filters=filters, MaxResults=1000)
 
 
 _GROUPS = ("UserIdGroupPairs", "GroupId")

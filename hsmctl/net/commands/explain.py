@@ -94,7 +94,7 @@ def explain(
     answer = document(report, loaded.names)
     if loaded.cluster:
         answer = replace(answer, pairs=tuple(_add_hsmctl_fixes(session, loaded.cluster, answer.pairs)))
-    return loaded.show(session, EXPLAIN, answer, report.exit_code)
+    return loaded.with_link_advice(report.pairs).show(session, EXPLAIN, answer, report.exit_code)
 
 
 def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow]) -> Iterator[PairRow]:

@@ -82,6 +82,8 @@ class NetExposure:
     registered: tuple[str, ...]
     sources: tuple[SourceRow, ...]
     unknown: tuple[NetFindingRow, ...]
+    gateways: tuple[str, ...] = ()
+    """The gateways among the registered clients' interfaces, through which others may connect."""
 
 
 @verb(
@@ -192,6 +194,7 @@ def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
         registered=registered,
         sources=tuple(sources),
         unknown=tuple(map(finding_row, exposed.gaps)),
+        gateways=exposed.gateways,
     )
 
 
@@ -218,6 +221,8 @@ def _source_row(access: AccessFound) -> SourceRow:
 def _lines(document: NetExposure, page: Page) -> Iterator[str]:
     yield f"{ExposureVerdict(document.verdict).mark.glyph} {document.says}"
     yield f"  registered: {', '.join(document.registered) or 'none'}"
+    if document.gateways:
+        yield f"  They include gateways, whose users were not checked: {', '.join(document.gateways)}"
     if document.sources:
         yield ""
         yield from _table(document, page)

@@ -33,9 +33,9 @@ from hsmctl.net.commands.matrix_output import worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.commands.path_output import NetFindingRow, finding_row
 from hsmctl.net.explain import explain
-from hsmctl.net.links import Histories, LinkHistories, client_links, why_no_links
+from hsmctl.net.links import Histories, LinkHistories, client_links, peering_fix, why_no_links
 from hsmctl.net.rules.accounts import Accounts
-from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.finding import FindingCode, NetVerdict
 from hsmctl.net.rules.link_history import LinkHistory, day_summary
 from hsmctl.net.rules.links import Link, LinkKind, LinkState, describe_link_state, links_verdict
 
@@ -68,6 +68,8 @@ class LinkRow:
     """The links that carry the traffic if this one fails."""
     last_day: LinkHistory | None
     """The link's history. Null for peerings, and if CloudWatch has no samples or was not read."""
+    fix: str | None = None
+    """The next command for a VPC peering that is down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +112,7 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
     net_options = options.NetOptions(cluster=cluster, typed_clients=typed_clients, file=from_snapshot)
     loaded = options.load_inquiry(session, net_options)
     pairs = explain(loaded.inquiry).pairs
+    loaded = loaded.with_link_advice(pairs)
     links_by_client = {}
     unknown = []
     for client, links_of_client in client_links(loaded.inquiry, pairs).items():
@@ -117,13 +120,14 @@ def links(session: Session, *, cluster: str | None, typed_clients: tuple[str, ..
         links_by_client[name] = links_of_client
         finding = why_no_links([pair for pair in pairs if pair.client == client])
         # A peering of gateways says nothing about the links behind it.
-        if finding and all(link.kind is LinkKind.TRANSIT_PEERING and link.is_working for link in links_of_client):
+        has_no_link = all(link.kind is LinkKind.TRANSIT_PEERING and link.is_working for link in links_of_client)
+        if finding and (has_no_link or finding.code is FindingCode.LINK_SUMMARY_ROUTE):
             unknown.append(UnknownLinks(client=name, why=finding_row(finding)))
     accounts = loaded.inquiry.snapshot.accounts
     histories = Histories()
     if not from_snapshot:
         histories = session.connection.use(LinkHistories).read(links_by_client, accounts)
-    rows = _rows(links_by_client, histories, accounts)
+    rows = [replace(row, fix=peering_fix(row.id, pairs)) for row in _rows(links_by_client, histories, accounts)]
     document = _document(links_by_client, rows, unknown)
     warnings = (*loaded.warnings, *(f"could not read the last day: {why}" for why in histories.failures))
     return replace(loaded, warnings=warnings).show(session, LINKS, document, document.exit)
@@ -203,7 +207,9 @@ def _lines(document: NetLinks, page: Page) -> Iterator[str]:
         yield from wrap_words("", reason.split(" "), page.width, indent=2)
     if any(row.lacks_route for row in document.links):
         yield "  next: " + Command("net explain", cluster=SAME_CLUSTER)
-    if any(row.state == LinkState.DOWN for row in document.links):
+    for fix in dict.fromkeys(row.fix for row in document.links if row.fix):
+        yield from advice_lines("  next: ", fix)
+    if any(row.state == LinkState.DOWN and not row.fix for row in document.links):
         yield "  next: ask the network's owner to repair the links that are down"
     for entry in document.unknown:
         yield from wrap_words("", f"{entry.client}: {entry.why.sentence}".split(" "), page.width, indent=2)

@@ -30,7 +30,10 @@ from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import Inquiry, load
+from hsmctl.net.links import client_links
 from hsmctl.net.rules.endpoint import Client, parse_client_source
+from hsmctl.net.rules.finding import PairResult
+from hsmctl.net.rules.link_advice import link_advice
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -123,6 +126,22 @@ class LoadedInquiry:
     warnings: tuple[str, ...] = ()
     cluster: Cluster | None = None
     """The cluster as AWS describes it, if `load_inquiry` read AWS; otherwise None."""
+    doubts: Mapping[str, str] = field(default_factory=dict)
+    """The `doubts` of the collection."""
+
+    def with_link_advice(self, pairs: Sequence[PairResult]) -> LoadedInquiry:
+        """Add a warning for each client that needs the setting `links`. A snapshot file does not read settings."""
+        if self.cluster is None:
+            return self
+        by_address = replace(self.inquiry, clients=tuple(client for client in self.inquiry.clients if client.range))
+        links = client_links(by_address, pairs)
+        warnings = list(self.warnings)
+        for client in by_address.clients:
+            own_pairs = [pair for pair in pairs if pair.client == client.name]
+            name = self.names.get(client.name, "")
+            if advice := link_advice(client, name, own_pairs, links[client.name], self.doubts.get(client.name, "")):
+                warnings.append(advice)
+        return replace(self, warnings=tuple(warnings))
 
     def show(self, session: Session, view: View[T], document: T, code: int) -> int:
         """Print the document and return the exit code. For a snapshot file, no account or region is named."""
@@ -162,7 +181,7 @@ def load_snapshot_file(net_options: NetOptions) -> LoadedInquiry:
     inquiry = load(read_json(net_options.file or Path()))
     if not net_options.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
-    clients = tuple(map(parse_client_source, net_options.typed_clients))
+    clients = tuple(parse_client_source(word).with_links_of(inquiry.clients) for word in net_options.typed_clients)
     collected_names = {name for client in inquiry.clients for name in (client.name, client.plain_name)}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()
@@ -264,6 +283,7 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
         region=cluster.region,
         warnings=tuple(warnings),
         cluster=cluster,
+        doubts=collection.doubts,
     )
 
 

@@ -23,8 +23,8 @@ _SHORT_ID = 15
 _MAX_SIMILAR = 12
 """The maximum number of further pairs to list below a drawn path that has the same cause."""
 _DECIDING = (NetSeverity.BLOCK, NetSeverity.UNKNOWN, NetSeverity.DEGRADED)
-_REMARKS = (FindingCode.MTU_RISK, FindingCode.ONPREM_UNVERIFIABLE)
-"""The finding codes that occur on most paths, and so are shown once for all paths."""
+_STANDING_NOTES = (FindingCode.MTU_RISK, FindingCode.ONPREM_UNVERIFIABLE)
+"""The finding codes that hold for every link of a kind, and so are shown only by `-o wide`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -153,7 +153,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
 
     The title ends with the verdict, in which reachable is called "allowed" (`untested_word`) because no connection was
     tried. If only one direction has findings, the other is not drawn. Then come the first pair's causes, the causes of
-    other pairs that need another fix, and the first pair's findings that do not decide, except those in `_REMARKS`.
+    other pairs that need another fix, and the first pair's findings that do not decide.
 
     Args:
         rows: Pairs with the same cause; at least one.
@@ -175,7 +175,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
         yield from _path_lines(name, row, hops, columns, wide=wide)
     deciding = row.deciding_findings
     non_deciding = [
-        finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _REMARKS)
+        finding for finding in row.findings if finding not in deciding and (wide or finding.code not in _STANDING_NOTES)
     ]
     shown = deciding if wide else row.causes
     for cause in (cause for other in rows[1:] for cause in other.causes):
@@ -193,14 +193,11 @@ def fix_grouping_key(row: PairRow) -> object:
 
 
 def format_remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
-    """Yield the findings that are not drawn with a path: the first of each code, with its number of pairs.
-
-    These are all findings of reachable pairs, and the findings of any pair whose code is in `_REMARKS`.
-    """
+    """Yield the findings of reachable pairs, which are not drawn: the first of each code, with its number of pairs."""
     first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
     for row in rows:
         for finding in row.findings:
-            if row.verdict == NetVerdict.REACHABLE or finding.code in _REMARKS:
+            if row.verdict == NetVerdict.REACHABLE and finding.code not in _STANDING_NOTES:
                 first, count = first_and_count_by_code.get(finding.code, (finding, 0))
                 first_and_count_by_code[finding.code] = first, count + 1
     for finding, count in first_and_count_by_code.values():

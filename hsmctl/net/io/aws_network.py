@@ -11,16 +11,19 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.control_plane import next_page_token, pages
 from hsmctl.aws.errors import IamDenial, aws_errors
+from hsmctl.aws.managed_resources import with_managed_resources
 from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
 from hsmctl.connection import Connection, Service
 from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
-from hsmctl.net.rules.endpoint import CLIENT_VPN_DESCRIPTION, is_cni_description, is_kms_description
+from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
+from hsmctl.net.rules.interface_roles import service_description
 from hsmctl.net.rules.json_row import row_of
 
 if TYPE_CHECKING:
@@ -129,6 +132,8 @@ class AwsNetwork(Service):
         method = getattr(client, xform_name(operation.operation), None)
         if method is None:
             raise UsageError(operation.action, "the installed botocore does not support it", "update boto3")
+        if operation.hides_managed:
+            method = partial(with_managed_resources, method)
         with self._lock:
             self._calls += 1
         with aws_errors(operation.action):
@@ -152,8 +157,8 @@ def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[J
         if is_cni_description(description) or (row.get("RequesterManaged") and is_kms_description(description)):
             field_names |= {"Description"}
         kept_row = _kept_fields(row, field_names)
-        if CLIENT_VPN_DESCRIPTION in description:
-            kept_row["Description"] = CLIENT_VPN_DESCRIPTION
+        if description and (words := service_description(row_of(row, operation.operation))):
+            kept_row["Description"] = words
         yield kept_row
 
 

@@ -39,6 +39,8 @@ class AwsOperation:
     """The names of the response fields to keep, at any depth."""
     fixed: Request = field(default_factory=dict)
     """The parameters that are added to every call."""
+    hides_managed: bool = False
+    """Whether it lists what other services manage only on request."""
 
     @property
     def action(self) -> str:
@@ -94,8 +96,6 @@ def _requests_by_either_side(values: Sequence[str]) -> Iterator[Request]:
 
 
 _BOTH_SIDES_OF_PEERING = ("requester-vpc-info.vpc-id", "accepter-vpc-info.vpc-id")
-_WITH_MANAGED = {"IncludeManagedResources": True}
-"""Without it, EC2 hides what services such as EKS Auto Mode manage."""
 _PERMISSION = """IpProtocol FromPort ToPort IpRanges CidrIp Ipv6Ranges CidrIpv6 PrefixListIds PrefixListId
     UserIdGroupPairs UserId VpcId PeeringStatus VpcPeeringConnectionId"""
 _TARGETS = """GatewayId NatGatewayId TransitGatewayId VpcPeeringConnectionId NetworkInterfaceId InstanceId
@@ -105,7 +105,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
     NetworkKind.VPCS: AwsOperation(
         operation="DescribeVpcs",
         rows=("Vpcs",),
-        ask={SelectBy.BY_ID: _by_filters("vpc-id")},
+        ask={SelectBy.BY_ID: _by_filters("vpc-id"), SelectBy.ALL: _request_all},
         kept=_fields("""VpcId OwnerId CidrBlockAssociationSet CidrBlock CidrBlockState Ipv6CidrBlockAssociationSet
             Ipv6CidrBlock Ipv6CidrBlockState State EncryptionControl Mode ResourceExclusions VpcPeering
             VirtualPrivateGateway"""),
@@ -148,7 +148,8 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
             SelectBy.BY_ADDRESS: _requests_by_address,
         },
         # In an account with very many interfaces, a request without pages fails.
-        fixed={"MaxResults": 1000, **_WITH_MANAGED},
+        fixed={"MaxResults": 1000},
+        hides_managed=True,
         kept=_fields("""NetworkInterfaceId SubnetId VpcId OwnerId AvailabilityZoneId InterfaceType Status
             SourceDestCheck PrivateIpAddress PrivateIpAddresses Ipv6Addresses Ipv6Address Ipv4Prefixes Ipv4Prefix
             Ipv6Prefixes Ipv6Prefix Groups GroupId Attachment InstanceId DeviceIndex RequesterManaged Association
@@ -158,7 +159,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         operation="DescribeInstances",
         rows=("Reservations", "Instances"),
         ask={SelectBy.BY_ID: _by_filters("instance-id"), SelectBy.BY_SUBNET: _by_filters("subnet-id")},
-        fixed=_WITH_MANAGED,
+        hides_managed=True,
         kept=_fields("InstanceId State Name Platform PlatformDetails"),
     ),
     NetworkKind.NAT_GATEWAYS: AwsOperation(
@@ -253,7 +254,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         # EC2 cannot filter by VPC. The values only choose the account.
         ask={SelectBy.BY_VPC: _request_all, SelectBy.BY_ID: _request_all},
         kept=_fields("""ClientVpnEndpointId Status Code ClientCidrBlock VpcId SecurityGroupIds ClientConnectOptions
-            Enabled TransitGatewayConfiguration TransitGatewayId DevicePostureOptions TrustProviders"""),
+            Enabled TransitGatewayConfiguration TransitGatewayId DevicePostureOptions TrustProviders SplitTunnel"""),
     ),
     NetworkKind.CLIENT_VPN_TARGETS: AwsOperation(
         operation="DescribeClientVpnTargetNetworks",

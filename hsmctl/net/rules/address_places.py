@@ -26,7 +26,7 @@ def nearest_vpcs(
     if hsm is None or not candidates:
         return candidates
     nearest = candidates & {hsm.vpc_id} or candidates & snapshot.neighbors_of(hsm.vpc_id)
-    if nearest or client_vpns_at(snapshot, client, address, hsm):
+    if nearest or client.links or client_vpns_at(snapshot, client, address, hsm):
         return nearest
     return {vpc_id for vpc_id in candidates if not _is_routed_to_site(snapshot, vpc_id, address, hsm)}
 
@@ -37,7 +37,7 @@ def client_vpns_at(snapshot: Snapshot, client: Client, address: Address, hsm: En
     An endpoint that is not yet in any VPC counts only if the HSM has no private route to the address.
     """
     vpns = _vpns_with(snapshot, address)
-    if vpns and client.cidr and not has_only_users(snapshot, client.cidr):
+    if client.links or (vpns and client.cidr and not has_only_users(snapshot, client.cidr)):
         vpns = [vpn for vpn in vpns if vpn.gateway_id]
     if hsm is None or not vpns:
         return []

@@ -46,6 +46,7 @@ class ClientVpn:
     vpc_id: str
     gateway_id: str
     group_ids: tuple[str, ...]
+    is_split_tunnel: bool
     screens_users: bool
     """Whether a connect handler or a check of the device can refuse a user."""
     subnet_ids: tuple[str, ...] | None
@@ -74,6 +75,7 @@ class ClientVpn:
             vpc_id=row.text("VpcId"),
             gateway_id=row.row("TransitGatewayConfiguration").text("TransitGatewayId"),
             group_ids=row.texts("SecurityGroupIds") or tuple(sorted(target_groups)),
+            is_split_tunnel=row.flag("SplitTunnel") is True,
             screens_users=has_handler or bool(row.row("DevicePostureOptions").rows("TrustProviders")),
             subnet_ids=details("ClientVpnTargetNetworks", "associated", lambda target: target.text("TargetNetworkId")),
             routes=details("ClientVpnRoutes", "active", _read_route),
@@ -167,6 +169,8 @@ def _check_route(vpn: ClientVpn, hsm: Endpoint, subnet_id: str) -> Iterator[NetF
     if subnet_id:
         command += ["--target-vpc-subnet-id", subnet_id]
         sentence += f" for sessions that land on {subnet_id}"
+    if vpn.is_split_tunnel:
+        sentence += ". It is a split tunnel, so a new route resets the sessions of all its users"
     missing = [prefix for prefix in hsm.prefixes if not any(cidr.covers(prefix) for cidr in routed)]
     steps = [FixStep(aws_command(*command, "--destination-cidr-block", str(prefix))) for prefix in missing]
     yield make_finding(FindingCode.CVPN_NO_ROUTE, Direction.FORWARD, f"{sentence}.", evidence=(vpn.id,), fix=steps)

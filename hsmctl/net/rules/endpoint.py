@@ -8,11 +8,13 @@ analysis follows packets. VPCs, subnets, interfaces and instances are parsed fro
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.interface_roles import CLIENT_VPN_DESCRIPTION, InterfaceRole, role_of, service_description
 from hsmctl.net.rules.json_row import Row
 
 
@@ -88,10 +90,6 @@ def is_cni_description(text: str) -> bool:
     return re.fullmatch(r"aws-K8S-i-\w+", text) is not None
 
 
-CLIENT_VPN_DESCRIPTION = "ClientVPN Endpoint resource"
-"""The words in the description of a Client VPN endpoint's interfaces, which have no type of their own."""
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Interface:
     """An elastic network interface."""
@@ -108,6 +106,7 @@ class Interface:
     source_dest_check: bool
     instance_id: str
     device_index: int
+    role: InterfaceRole = InterfaceRole.HOST
     of_kms: bool = False
     """Whether KMS made it for a key store. Anybody can copy its description, but only AWS sets RequesterManaged."""
     of_pods: bool = False
@@ -135,9 +134,10 @@ class Interface:
             source_dest_check=row.flag("SourceDestCheck") is True,
             instance_id=attachment.text("InstanceId"),
             device_index=attachment.number("DeviceIndex") or 0,
+            role=role_of(row),
             of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
             of_pods=is_cni_description(row.text("Description")),
-            of_client_vpn=CLIENT_VPN_DESCRIPTION in row.text("Description") and not attachment.text("InstanceId"),
+            of_client_vpn=service_description(row) == CLIENT_VPN_DESCRIPTION,
             has_public_address=row.row("Association").has("PublicIp"),
         )
 
@@ -218,6 +218,27 @@ class Client:
     """linux, windows, or "" if unknown."""
     family: int = 4
     """The default address family; an address always has its own."""
+    links: tuple[str, ...] = ()
+    """The VPNs and virtual interfaces that its settings name; empty if the routes must tell."""
+
+    @property
+    def range(self) -> Cidr | None:
+        """Its addresses; None if it is named by an AWS id."""
+        return self.address.host if self.kind is ClientKind.IP and self.address else self.cidr
+
+    def at(self, address: Address) -> Client:
+        """Return the client with one address that stands for it."""
+        return replace(self, address=address)
+
+    def with_links_of(self, registered: Iterable[Client]) -> Client:
+        """Return the client with the links of the narrowest registered clients that include it."""
+        links_by_length: dict[int, set[str]] = {}
+        for other in registered:
+            if self.range and other.range and other.range.covers(self.range):
+                links_by_length.setdefault(other.range.bits, set()).update(other.links)
+        if not links_by_length:
+            return self
+        return replace(self, links=tuple(sorted(links_by_length[max(links_by_length)])))
 
     @property
     def plain_name(self) -> str:
@@ -248,6 +269,8 @@ class Endpoint:
     """Whether it is a NAT gateway or a Client VPN endpoint that stands in for the client."""
     client_vpn: str = ""
     """The id of the Client VPN endpoint in whose client range the address is."""
+    links: tuple[str, ...] = ()
+    """The links that the settings name for a client on premises."""
     ranges: tuple[Cidr, ...] = ()
     """The prefixes that a fix should name instead of the single address; empty for none. The first contains the
     address. For an HSM, they are the subnets of its cluster."""

@@ -47,13 +47,14 @@ from hsmctl.net.rules.finding import (
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
-from hsmctl.net.rules.members import members_of_group, members_of_range, resolve_subnet_to_range
+from hsmctl.net.rules.members import members_by_part, members_of_group, resolve_subnet_to_range
 from hsmctl.net.rules.missing_data import ACTIONS, not_read_finding
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
 from hsmctl.net.rules.pods import may_use_node_address, node_of, source_translated_finding
 from hsmctl.net.rules.security_group import Opening, check_opening, check_stale_references
 from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.summary_routes import check_summary
 from hsmctl.net.rules.transit_findings import appliance_mode_off_finding
 from hsmctl.net.rules.vpc_path import follow_from_hidden_vpc, follow_from_site, follow_from_subnet, follow_reply
 
@@ -133,12 +134,13 @@ class _PairCheck:
         except TooFragmentedError:
             return self._unchecked_results(too_fragmented_finding(self.client.name))
         results: dict[Cidr, tuple[PairResult, ...]] = {}
-        for part in tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts:
-            members = members_of_range(self._snapshot, self.client, part, self._query.hsm_interfaces)
+        parts = tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts
+        by_part = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
+        for part, candidates in by_part.items():
             vpc_ids = nearest_vpcs(
-                self._snapshot, (member.vpc_id for member in members), self.client, part.address, self._hsm
+                self._snapshot, (member.vpc_id for member in candidates), self.client, part.address, self._hsm
             )
-            members = [member for member in members if member.vpc_id in vpc_ids]
+            members = [member for member in candidates if member.vpc_id in vpc_ids]
             if members and part.family == self._query.family:
                 results |= self._check_members(members)
             else:
@@ -252,6 +254,8 @@ class _PairCheck:
         flow = PacketFlow(direction=Direction.FORWARD, source=client, destination=cluster)
         reply_ports = self._reply_ports(client)
         forward, reply = _follow_both(self._snapshot, flow)
+        if self.client.range and (doubts := tuple(check_summary(reply, self.client.range))):
+            reply.add_findings(*doubts)
         results = [_check_paths(forward, reply, self._query, ends, reply_ports)]
         for way in range(1, max(forward.ways, reply.ways)):
             paths = _follow_both(self._snapshot, flow._replace(way=way))
@@ -309,7 +313,7 @@ def _no_members_finding(group_id: str, family: int) -> NetFinding:
     return make_finding(
         FindingCode.CLIENT_NOT_FOUND,
         Direction.BOTH,
-        f"no interface with an IPv{family} address has {group_id}: nothing runs with it now, or it is in another"
+        f"no host with an IPv{family} address has {group_id}: nothing runs with it now, or it is in another"
         " account or region.",
         evidence=(group_id,),
         fix=aws_command("ec2", "describe-network-interfaces", "--filters", f"Name=group-id,Values={group_id}"),

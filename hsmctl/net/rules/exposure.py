@@ -34,6 +34,7 @@ from hsmctl.net.rules.finding import (
     verdict_of,
 )
 from hsmctl.net.rules.hidden_owners import add_reason, unread_owner_finding
+from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.links import MISSING_ROUTES
 from hsmctl.net.rules.locate import locate_client_vpn, locate_hsm
 from hsmctl.net.rules.missing_data import not_read_finding
@@ -109,6 +110,8 @@ class Exposure:
     """The sources that can, or perhaps can, reach an HSM."""
     gaps: tuple[NetFinding, ...]
     """Findings about what could not be checked."""
+    gateways: tuple[str, ...] = ()
+    """The Client VPN endpoints and other gateways' interfaces that count as registered by their subnet or group."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,6 +134,16 @@ class Registered:
         if not registered_ids.isdisjoint(names):
             return True
         return any(map(interface.has_address, addresses)) or any(map(interface.address_in, ranges))
+
+    def includes_users_of(self, snapshot: Snapshot, gateway: Interface) -> bool:
+        """Return whether a client stands for a gateway's users: it has the gateway, and no host that it could mean."""
+        hosts = [other for other in (snapshot.interfaces or {}).values() if other.role is InterfaceRole.HOST]
+        for client in self.clients:
+            includes = Registered(clients=(client,), hsms=()).includes_interface
+            # The hosts of a range are not read.
+            if client.cidr is None and includes(gateway) and not any(map(includes, hosts)):
+                return True
+        return False
 
     def prefixes(self, snapshot: Snapshot) -> tuple[Cidr, ...]:
         """Return the addresses of all registered clients and HSMs, as few prefixes as possible."""
@@ -184,8 +197,36 @@ def find_exposure(
         if pairs
     ]
     return Exposure(
-        opened=tuple(accesses), gaps=tuple(dict.fromkeys(add_reason(snapshot.accounts, gap) for gap in gaps))
+        opened=tuple(accesses),
+        gaps=tuple(dict.fromkeys(add_reason(snapshot.accounts, gap) for gap in gaps)),
+        gateways=tuple(
+            sorted(
+                set(_registered_gateways(snapshot, registered, ports)) - {access.source.place for access in accesses}
+            )
+        ),
     )
+
+
+def _registered_gateways(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> Iterator[str]:
+    """Yield the gateways among the registered interfaces from which an HSM may be reached."""
+    queries = [PathQuery(hsm=replace(hsm, state=HsmState.ACTIVE), ports=ports) for hsm in registered.hsms if hsm.eni_id]
+    for interface in (snapshot.interfaces or {}).values():
+        if interface.role is not InterfaceRole.GATEWAY or not registered.includes_interface(interface):
+            continue
+        unfiltered = replace(interface, group_ids=interface.group_ids or (_NEW_INTERFACE,))
+        pairs = (pair for query in queries for pair in _check_from(snapshot, unfiltered, query))
+        if any(pair.verdict is not NetVerdict.BLOCKED for pair in pairs):
+            yield next((vpn.id for vpn in snapshot.client_vpns.values() if vpn.owns(interface)), interface.id)
+
+
+def _check_from(snapshot: Snapshot, interface: Interface, query: PathQuery) -> tuple[PairResult, ...]:
+    """Check the paths of a made-up interface, whose group `_NEW_INTERFACE` allows all outgoing traffic."""
+    with_interface = replace(
+        snapshot,
+        interfaces={**(snapshot.interfaces or {}), interface.id: interface},
+        groups={**snapshot.groups, _NEW_INTERFACE: _GROUP_OF_NEW_INTERFACE},
+    )
+    return explain(with_interface, Client(kind=ClientKind.ENI, name=interface.id), query)
 
 
 def _judge_access(pair: PairResult) -> PairResult:
@@ -248,7 +289,8 @@ def _check_client_vpns(
         senders = [locate_client_vpn(snapshot, vpn, subnet_id).endpoint for subnet_id in vpn.subnet_ids or ()]
         interfaces = [sender.interface for sender in senders if sender and sender.interface]
         present_interfaces = list(filter(vpn.owns, (snapshot.interfaces or {}).values()))
-        if vpn.cidr is None or all(map(registered.includes_interface, present_interfaces or interfaces)):
+        is_registered = all(registered.includes_users_of(snapshot, own) for own in present_interfaces or interfaces)
+        if vpn.cidr is None or is_registered:
             continue
         ranges = (client.cidr for client in registered.clients if client.cidr)
         if any(cidr.covers(vpn.cidr) and has_only_users(snapshot, cidr) for cidr in ranges):
@@ -373,6 +415,8 @@ def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids:
     hsm_interfaces = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
     hsm_group_ids = {group_id for interface in hsm_interfaces for group_id in interface.group_ids or ()}
     for interface in interfaces.values():
+        if interface.role is InterfaceRole.PASSIVE:
+            continue
         groups = interface.group_ids or ()
         of_key_store = interface.of_kms and not hsm_group_ids.isdisjoint(groups)
         if not group_ids.isdisjoint(groups) and not of_key_store and not registered.includes_interface(interface):
@@ -390,13 +434,8 @@ def _check_range(
     subnets = [subnet for subnet in snapshot.subnets.values() if any(cidr.covers(part) for cidr in subnet.cidrs)]
     for subnet in subnets:
         new_interface = Interface.stand_in(_NEW_INTERFACE, subnet.id, part.address, (_NEW_INTERFACE,))
-        with_new_interface = replace(
-            snapshot,
-            interfaces={**(snapshot.interfaces or {}), _NEW_INTERFACE: new_interface},
-            groups={**snapshot.groups, _NEW_INTERFACE: _GROUP_OF_NEW_INTERFACE},
-        )
         source = AccessSource(kind=AccessSourceKind.RANGE, name=str(part), place=subnet.id)
-        yield source, explain(with_new_interface, Client(kind=ClientKind.ENI, name=_NEW_INTERFACE), query)
+        yield source, _check_from(snapshot, new_interface, query)
     yield from _check_from_outside(snapshot, part, query)
 
 

@@ -5,7 +5,7 @@ Every network fix passes `withhold_unsafe_fixes` before it is shown, so a rule n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -59,9 +59,11 @@ class FixTrial:
 
     snapshot: Snapshot
     pairs: Sequence[PairResult]
-    check_again: Callable[[Snapshot, PairResult], PairResult]
+    check_again: Callable[[Snapshot, Sequence[PairResult]], Iterable[PairResult]]
     client_ranges: Mapping[str, Cidr | None]
     """By name, the addresses of each client; None for one that is named by an id."""
+    other_pairs: Callable[[], Sequence[PairResult] | None]
+    """Returns the results for the clients and HSMs that were not asked about; None if they could not be read."""
 
     def withhold_unsafe_fixes(self) -> tuple[PairResult, ...]:
         """Return the results, in which each fix that fails its trial is replaced by the reason."""
@@ -92,23 +94,36 @@ class FixTrial:
         conflict = next(find_conflicts(self.snapshot, fixed, client_range), "")
         if conflict:
             return conflict
-        after = self.check_again(fixed, pair)
+        (after,) = self.check_again(fixed, [pair])
         if not _has_helped(pair, after, finding):
             return f"{calls[0].verb} would not repair this"
-        if calls[0].verb.startswith(_ONLY_ALLOWING):
+        if not may_harm_others(finding):
             return ""
         if calls[0].verb in _ROUTING and (firewall_id := _bypassed_firewall(after, finding.direction)):
             return f"{calls[0].verb} would bypass {firewall_id}, which the other direction passes"
-        for other in self._open_paths:
-            if self.check_again(fixed, other).verdict.rank > other.verdict.rank:
+        if self._open_paths is None:
+            return "the paths of the other registered clients could not be read"
+        for other, other_after in zip(self._open_paths, self.check_again(fixed, self._open_paths), strict=True):
+            if other_after.verdict.rank > other.verdict.rank:
                 return f"{calls[0].verb} would harm the path from {other.client} to {other.hsm}"
         return ""
 
     @cached_property
-    def _open_paths(self) -> list[PairResult]:
-        """One result for each distinct way that is not blocked."""
-        open_pairs = (pair for pair in self.pairs if pair.verdict is not NetVerdict.BLOCKED)
-        return list({(pair.forward.hops[1:-1], pair.reply.hops[1:-1]): pair for pair in open_pairs}.values())
+    def _open_paths(self) -> list[PairResult] | None:
+        """One result for each client, HSM and IP version that is not blocked."""
+        other_pairs = self.other_pairs()
+        if other_pairs is None:
+            return None
+        open_pairs = (pair for pair in (*self.pairs, *other_pairs) if pair.verdict is not NetVerdict.BLOCKED)
+        return list({(pair.client, pair.hsm, pair.family): pair for pair in open_pairs}.values())
+
+
+def may_harm_others(finding: NetFinding) -> bool:
+    """Return whether the finding's fix must be tried on the paths of other clients."""
+    if not finding.steps:
+        return False
+    verb = FixCall.parse(finding.steps[0].command, None).verb
+    return verb in EFFECTS and not verb.startswith(_ONLY_ALLOWING)
 
 
 def _has_helped(before: PairResult, after: PairResult, finding: NetFinding) -> bool:

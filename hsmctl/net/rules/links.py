@@ -21,6 +21,7 @@ from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.on_premises import (
     SiteLinks,
     check_gateway_links,
+    is_isolated,
 )
 from hsmctl.net.rules.on_premises_link import SiteLink
 from hsmctl.net.rules.packet_path import PacketFlow
@@ -30,10 +31,9 @@ from hsmctl.net.rules.transit_gateway import PEERINGS
 from hsmctl.net.rules.vpc_path import follow_from_subnet
 from hsmctl.net.rules.vpn import Tunnel
 
-MISSING_ROUTES = frozenset(
+_NO_VPC_ROUTE = frozenset({FindingCode.RT_NO_ROUTE, FindingCode.RT_TARGET_UNSUITABLE})
+MISSING_ROUTES = _NO_VPC_ROUTE | frozenset(
     {
-        FindingCode.RT_NO_ROUTE,
-        FindingCode.RT_TARGET_UNSUITABLE,
         FindingCode.TGW_NO_ROUTE,
         FindingCode.TGW_PROPAGATION_MISSING,
         FindingCode.TGW_BLACKHOLE,
@@ -157,17 +157,27 @@ def links_verdict(links: Iterable[Link]) -> NetVerdict:
 
 def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[Link]:
     """Yield the peerings on these paths; nothing takes over from a peering, because its routes are static."""
-    hops = dict.fromkeys(hop for pair in pairs for hop in (*pair.forward.hops, *pair.reply.hops))
-    for hop in hops:
+    missing_routes: dict[Hop, str] = {}
+    for pair in pairs:
+        why = next(
+            (finding.sentence for finding in pair.findings if finding.blocks and finding.code in _NO_VPC_ROUTE), ""
+        )
+        for hop in (*pair.forward.hops, *pair.reply.hops):
+            missing_routes[hop] = missing_routes.get(hop) or why
+    for hop, why in missing_routes.items():
         if hop.kind is HopKind.PEERING:
-            yield _vpc_peering_link(snapshot, hop.id)
+            link = _vpc_peering_link(snapshot, hop)
+            yield replace(link, lacks_route=True, why=why, in_use=False) if why and link.is_working else link
         elif hop.kind is HopKind.TRANSIT_GATEWAY_TABLE:
             yield from _transit_peering_links(snapshot, hop)
 
 
-def _vpc_peering_link(snapshot: Snapshot, peering_id: str) -> Link:
+def _vpc_peering_link(snapshot: Snapshot, hop: Hop) -> Link:
+    peering_id = hop.id
     link = Link(kind=LinkKind.VPC_PEERING, id=peering_id, state=LinkState.UP)
     peering = (snapshot.peerings or {}).get(peering_id)
+    if peering is None and FindingCode.PCX_NOT_ACTIVE in hop.codes:
+        return replace(link, state=LinkState.DOWN, why=f"{peering_id} is deleted.", in_use=False)
     if peering is None:
         return replace(link, state=LinkState.UNKNOWN, why=f"{peering_id} is deleted or could not be read.")
     if peering.status != "active":
@@ -233,14 +243,17 @@ def _links_towards(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> SiteLin
     reply = follow_from_subnet(snapshot, PacketFlow(direction=Direction.RETURN, source=hsm, destination=site))
     if reply.site_gateway:
         return check_gateway_links(snapshot, reply.site_gateway, site, hsm, with_way_in=True)
-    links = [link for checked in reply.possible_gateways().values() for link in checked.links]
+    possible = reply.possible_gateways()
+    likely = [
+        checked
+        for gateway, checked in possible.items()
+        if checked.serves is Serves.YES or not is_isolated(snapshot, gateway, hsm)
+    ]
+    links = [link for checked in likely or possible.values() for link in checked.links]
     no_route = tuple(finding for finding in reply.findings if finding.code in MISSING_ROUTES)
     if not no_route:
         links = [link for link in links if link.serves is not Serves.NO]
-    has_unchecked_link = any(finding.code is FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE for finding in reply.findings)
-    if has_unchecked_link or any(link.is_down for link in links):
-        links = [replace(link, findings=link.findings + no_route) for link in links]
-    return SiteLinks(tuple(links), ())
+    return SiteLinks(tuple(replace(link, findings=link.findings + no_route) for link in links), ())
 
 
 def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -> list[Link]:

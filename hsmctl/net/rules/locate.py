@@ -14,11 +14,13 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.address_places import client_vpns_at, may_be_at_site, nearest_vpcs
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.client_vpn import ClientVpn
+from hsmctl.net.rules.direct_connect import VirtualInterface
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.hidden_owners import unread_owner_finding
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.snapshot import Snapshot
+from hsmctl.net.rules.vpn import Vpn
 
 
 class Located(NamedTuple):
@@ -145,7 +147,20 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
     if client.vpc_id and not hidden_vpc:
         return Located(None, (_client_not_found_finding(client),))
     hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
-    return Located(Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc))
+    endpoint = Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc)
+    return Located(endpoint) if hidden_vpc else _locate_behind_links(snapshot, endpoint, client.links)
+
+
+def _locate_behind_links(snapshot: Snapshot, site: Endpoint, link_ids: tuple[str, ...]) -> Located:
+    """Give a site the links of its settings. An outdated list is ignored, because it could hide a new backup."""
+    links: list[Vpn | VirtualInterface] = [*(snapshot.vpns or {}).values(), *(snapshot.virtual_interfaces or ())]
+    missing_ids = sorted(set(link_ids) - {link.id for link in links if link.state != "deleted"})
+    if not missing_ids:
+        return Located(replace(site, links=link_ids))
+    sentence = f"the client's setting links is ignored: no VPN or virtual interface {missing_ids[0]} was found."
+    fix = Command("net links", cluster=SAME_CLUSTER)
+    finding = make_finding(FindingCode.LINK_NOT_FOUND, Direction.BOTH, sentence, evidence=missing_ids, fix=fix)
+    return Located(site, (finding,))
 
 
 def _ambiguous_address_finding(client: Client, address: Address, vpc_ids: set[str]) -> NetFinding:

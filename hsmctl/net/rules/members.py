@@ -1,16 +1,16 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
-`explain.py` checks the path of each such member separately. The members are the network interfaces in the snapshot,
-without those of the HSMs (`hsm_interface_ids`).
+`explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
+from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.snapshot import Snapshot
 
 
@@ -29,40 +29,50 @@ def resolve_subnet_to_range(snapshot: Snapshot, client: Client, family: int) -> 
 def members_of_group(
     snapshot: Snapshot, group_id: str, family: int, hsm_interface_ids: Collection[str]
 ) -> list[Endpoint]:
-    """Return the members of a security group that have an address of this IP version."""
-    members = snapshot.members_of(group_id)
-    return _client_endpoints(snapshot, ((member, member.address(family)) for member in members), hsm_interface_ids)
+    """Return a security group's hosts, or without any its gateways, that have an address of this IP version."""
+    interfaces = [member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids]
+    members = _with_role(interfaces, InterfaceRole.HOST) or _with_role(interfaces, InterfaceRole.GATEWAY)
+    return _client_endpoints(snapshot, ((member, member.address(family)) for member in members))
 
 
-def members_of_range(
-    snapshot: Snapshot, client: Client, part: Cidr, hsm_interface_ids: Collection[str]
-) -> list[Endpoint]:
-    """Return the interfaces with an address in `part`, a part of the client's range.
+def members_by_part(
+    snapshot: Snapshot, client: Client, cidr: Cidr, parts: Sequence[Cidr], hsm_interface_ids: Collection[str]
+) -> dict[Cidr, list[Endpoint]]:
+    """Return the members in each part of the client's range, from the subnets whose interfaces were all read.
 
-    Only subnets whose interfaces were all read (`snapshot.listed`) are searched, and only in the client's VPC if it
-    names one.
+    If the client has members, a subnet that only AWS's services use is left out, such as that of an attachment.
     """
-    interfaces = [
+    listed = [
         interface
         for interface in (snapshot.interfaces or {}).values()
         if interface.subnet_id in snapshot.listed and client.vpc_id in ("", snapshot.vpc_of(interface))
     ]
-    return _client_endpoints(
-        snapshot, ((interface, interface.address_in(part)) for interface in interfaces), hsm_interface_ids
-    )
+    in_range = [other for other in listed if other.address_in(cidr) and other.id not in hsm_interface_ids]
+    if cidr == cidr.address.host:  # the client names this interface
+        members = [other for other in in_range if other.group_ids != ()]
+    else:
+        members = _with_role(in_range, InterfaceRole.HOST) or [other for other in in_range if other.of_client_vpn]
+    service_subnet_ids: set[str] = set()
+    if members:
+        attached_ids = {name for attachment in snapshot.vpc_attachments or () for name in attachment.subnet_ids}
+        used_ids = {interface.subnet_id for interface in in_range} | (attached_ids & snapshot.listed)
+        service_subnet_ids = used_ids - {member.subnet_id for member in members}
+    by_part = {}
+    for part in parts:
+        in_part = _client_endpoints(snapshot, ((member, member.address_in(part)) for member in members))
+        if in_part or service_subnet_ids.isdisjoint(subnet.id for subnet in snapshot.subnets_at(part.address)):
+            by_part[part] = in_part
+    return by_part or {part: [] for part in parts}
 
 
-def _client_endpoints(
-    snapshot: Snapshot, candidates: Iterable[tuple[Interface, Address | None]], hsm_interface_ids: Collection[str]
-) -> list[Endpoint]:
-    """Return endpoints for the interfaces that can be clients.
+def _with_role(interfaces: Sequence[Interface], role: InterfaceRole) -> list[Interface]:
+    return [interface for interface in interfaces if interface.role is role]
 
-    Interfaces without a security group are left out: they belong to AWS's gateways, which open no connections.
-    """
+
+def _client_endpoints(snapshot: Snapshot, candidates: Iterable[tuple[Interface, Address | None]]) -> list[Endpoint]:
     members = []
     for interface, address in candidates:
         subnet = snapshot.subnets.get(interface.subnet_id)
-        is_client = interface.id not in hsm_interface_ids and interface.group_ids != ()
-        if is_client and address is not None and subnet is not None:
+        if address is not None and subnet is not None:
             members.append(Endpoint(name=interface.id, address=address, interface=interface, subnet=subnet))
     return members

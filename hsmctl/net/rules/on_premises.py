@@ -40,6 +40,7 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding, silent_attachment_finding
 from hsmctl.net.rules.transit_gateway import (
     SITE_KINDS,
+    UNMODELLED_SITE_KINDS,
     Attachment,
     TransitRoute,
     attachments_towards,
@@ -47,18 +48,16 @@ from hsmctl.net.rules.transit_gateway import (
 )
 from hsmctl.net.rules.vpn import describe_vpn
 
-_WITHOUT_ROUTES = frozenset(
+_SET_UP_FOR_OTHERS = frozenset(
     {
         FindingCode.VPN_STATIC_ROUTE_MISSING,
-        FindingCode.VPN_NO_ACCEPTED_ROUTES,
-        FindingCode.DX_PREFIX_NOT_RECEIVED,
+        FindingCode.VPN_SELECTOR_MISMATCH,
         FindingCode.DX_BGP_NO_PEER_FOR_FAMILY,
         FindingCode.DX_VIF_TYPE_MISMATCH,
     }
 )
+_WITHOUT_ROUTES = _SET_UP_FOR_OTHERS | {FindingCode.VPN_NO_ACCEPTED_ROUTES, FindingCode.DX_PREFIX_NOT_RECEIVED}
 """The codes which mean that a link has no route to the client, although it may be up."""
-_UNMODELLED_KINDS = ("connect", "vpn-concentrator")
-"""The types of attachments that lead to sites over links which hsmctl does not check."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +82,14 @@ class SiteLinks:
     backups: tuple[SiteLink, ...] = ()
     """The links that no route leads to now."""
     fails_over: bool = True
+    are_only_way: bool = False
+    """Whether the HSMs' VPC has no other gateway to any site."""
+
+    @property
+    def lead_elsewhere(self) -> bool:
+        """Whether the client's settings name none of the links, and no working backup that AWS merely likes less."""
+        candidates = (*self.links, *(backup for backup in self.backups if backup.works))
+        return not any(link.is_named for link in candidates)
 
     @property
     def best(self) -> SiteLink | None:
@@ -156,7 +163,8 @@ def site_gateways(snapshot: Snapshot, vpc_id: str) -> tuple[SiteGateway, ...]:
         SiteGateway(gateway_id, (attachment,))
         for gateway_id in snapshot.transit_gateways_from(vpc_id)
         for attachment in snapshot.attachments_of(gateway_id)
-        if attachment.kind in SITE_KINDS or (attachment.kind in _UNMODELLED_KINDS and _is_silent(snapshot, attachment))
+        if attachment.kind in SITE_KINDS
+        or (attachment.kind in UNMODELLED_SITE_KINDS and _is_silent(snapshot, attachment))
     ]
     return (*vpn_gateways, *transit_gateways)
 
@@ -182,6 +190,9 @@ def possible_gateways(
     checked = {
         gateway: check_gateway_links(snapshot, gateway, site, hsm) for gateway in site_gateways(snapshot, hsm.vpc_id)
     }
+    if len(checked) == 1:
+        return {gateway: replace(links, are_only_way=True) for gateway, links in checked.items()}
+    checked = {gateway: links for gateway, links in checked.items() if not links.lead_elsewhere} or checked
     possible = {gateway: links for gateway, links in checked.items() if links.serves is not Serves.NO}
     on_the_way = {gateway: links for gateway, links in possible.items() if gateway.gateway_id == last_gateway_id}
     if any(links.serves is Serves.YES or not links.usable for links in on_the_way.values()):
@@ -190,12 +201,20 @@ def possible_gateways(
 
 
 def gateways_for_fix(possible: Mapping[SiteGateway, SiteLinks]) -> list[SiteGateway]:
-    """Return the gateways to which a fix may route the address: those that serve it, or the only one that may."""
-    certain = [gateway for gateway, links in possible.items() if links.serves is Serves.YES]
-    uncertain = [gateway for gateway, links in possible.items() if links.serves is Serves.UNKNOWN]
-    if certain or len(uncertain) > 1:
-        return certain
-    return uncertain
+    """Return the gateways that a fix may concern: those known to serve the address, or the only one there is."""
+    return [
+        gateway
+        for gateway, links in possible.items()
+        if links.serves is Serves.YES or (links.serves is Serves.UNKNOWN and links.are_only_way)
+    ]
+
+
+def likely_cause(possible: Mapping[SiteGateway, SiteLinks], site: Endpoint) -> str:
+    """Return a sentence on why a site has no route although no link is down; empty if that is not so."""
+    links = [link for checked in possible.values() for link in checked.links]
+    if not links or any(link.is_down or link.serves is Serves.YES for link in links):
+        return ""
+    return f"No link is known to serve {site.prefixes[0]}: its site probably does not announce that range."
 
 
 def check_gateway_links(
@@ -209,7 +228,7 @@ def check_gateway_links(
     """
     if not gateway.attachments:
         return _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
-    if gateway.attachments[0].kind in _UNMODELLED_KINDS:
+    if gateway.attachments[0].kind in UNMODELLED_SITE_KINDS:
         return SiteLinks((), (silent_attachment_finding(gateway.attachments[0]),))
     links: list[SiteLink] = []
     for attachment in gateway.attachments:
@@ -228,28 +247,33 @@ def _check_vgw_links(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpo
     So a working link replaces a failing one only if it serves the address, or if the route has outlasted the outage. A
     gateway that was read completely and has no link gets a blocking finding, which is returned in `gaps`.
     """
-    links = _relevant([_judge(snapshot, link, vgw_id, site) for link in _links_of_vgw(snapshot, vgw_id, site, hsm)])
+    all_links = [_judge(snapshot, link, vgw_id, site) for link in _links_of_vgw(snapshot, vgw_id, site, hsm)]
+    links = _relevant(all_links)
+    if len(all_links) > 1 or len(site_gateways(snapshot, hsm.vpc_id)) > 1:
+        links = tuple(link if link.is_named else _without_new_route(link) for link in links)
     gaps = tuple(_vgw_gaps(snapshot, vgw_id))
     if not links and not gaps:
         gaps = (_no_link_finding(snapshot, vgw_id),)
+    if site.links and not any(link.is_named for link in links):
+        return SiteLinks(tuple(_doubt(link, site) if link.works else link for link in links), gaps)
     if len(links) < 2:
         return SiteLinks(links, gaps)
     has_route = any(cidr.holds(site.address) for cidr in propagated_prefixes(snapshot, vgw_id))
-    failing = [link for link in links if link.verdict is NetVerdict.BLOCKED and not (link.is_down and has_route)]
+    failing = [link for link in links if link.verdict is NetVerdict.BLOCKED and not (link.is_silent and has_route)]
     if failing and not any(link.works and link.serves is Serves.YES for link in links):
         links = tuple(_doubt(link, site) if link.works else link for link in links)
-    return SiteLinks(tuple(map(_without_new_route, links)), gaps)
+    return SiteLinks(links, gaps)
 
 
 def _judge(snapshot: Snapshot, link: SiteLink, gateway: Attachment | str, site: Endpoint) -> SiteLink:
     """Add whether the link serves the address. If it does not, that blocks it, and its tunnels do not matter."""
-    link = replace(link, serves=link_serves(snapshot, link.id, gateway, site))
+    link = replace(link, serves=link_serves(snapshot, link.id, gateway, site), is_named=link.id in site.links)
     if link.serves is not Serves.NO:
         return link
     about_routes = [finding for finding in link.findings if finding.blocks and finding.code not in OUTAGES]
     if any(finding.code in _WITHOUT_ROUTES or link.kind is HopKind.VPN for finding in about_routes):
         return replace(link, findings=tuple(about_routes))
-    sentence = f"{link.id} serves other networks: it has no route to {site.address}."
+    sentence = f"{link.id} serves other networks: it has no route to {site.address}, which may not be announced."
     if isinstance(gateway, str):
         fix = aws_command("ec2", "describe-route-tables", "--filters", f"Name=route.gateway-id,Values={gateway}")
     else:
@@ -260,6 +284,10 @@ def _judge(snapshot: Snapshot, link: SiteLink, gateway: Attachment | str, site: 
 
 def _relevant(links: Sequence[SiteLink]) -> tuple[SiteLink, ...]:
     """Return the links that may serve the address; if there are none, all, so that they can say why."""
+    if named := [link for link in links if link.is_named]:
+        # Beside a working link of the client, one that has a route to it is not another site's summary.
+        routed = [link for link in links if link.works and link.serves is Serves.YES and not link.is_named]
+        return (*named, *routed) if any(link.works for link in named) else tuple(named)
     possible = [link for link in links if link.serves is not Serves.NO]
     if any(link.works for link in possible):
         return tuple(filter(_may_be_spare, possible))
@@ -267,10 +295,10 @@ def _relevant(links: Sequence[SiteLink]) -> tuple[SiteLink, ...]:
 
 
 def _may_be_spare(link: SiteLink) -> bool:
-    """Return whether a link counts beside a working one: not if it is set up for other ranges, or for none."""
+    """Return whether a link counts beside a working one: not if it is set up for other ranges."""
     if link.serves is not Serves.UNKNOWN:
         return link.serves is Serves.YES
-    return all(finding.code not in (*_WITHOUT_ROUTES, FindingCode.VPN_SELECTOR_MISMATCH) for finding in link.findings)
+    return all(finding.code not in _SET_UP_FOR_OTHERS for finding in link.findings)
 
 
 def _doubt(link: SiteLink, site: Endpoint) -> SiteLink:
@@ -304,6 +332,12 @@ def _check_way_in(snapshot: Snapshot, attachment: Attachment, hsm: Endpoint) -> 
         yield no_table_finding(attachment, "", Direction.FORWARD)
 
 
+def is_isolated(snapshot: Snapshot, gateway: SiteGateway, hsm: Endpoint) -> bool:
+    """Return whether a transit gateway drops the requests that come in through these attachments."""
+    obstacles = (finding for attachment in gateway.attachments for finding in _check_way_in(snapshot, attachment, hsm))
+    return any(obstacle.blocks for obstacle in obstacles)
+
+
 def backup_attachments(
     snapshot: Snapshot, gateway_id: str, table_id: str, route: TransitRoute, site: Address
 ) -> tuple[Attachment, ...]:
@@ -333,14 +367,15 @@ def has_static_routing(snapshot: Snapshot, attachment: Attachment) -> bool:
 
 
 def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hsm: Endpoint) -> Iterator[SiteLink]:
-    """Yield the links that may be backups. One that is down and has no way to the HSM never served this client."""
+    """Yield the links that may be backups. A silent one without a way to the HSM never served this client."""
     kind = HopKind.VPN if attachment.kind == "vpn" else HopKind.DIRECT_CONNECT
     unread = [SiteLink(kind, attachment.resource_id, (gap,)) for gap in _attachment_gaps(snapshot, attachment)]
     obstacles = tuple(_check_way_in(snapshot, attachment, hsm))
-    is_isolated = any(obstacle.blocks for obstacle in obstacles)
+    is_cut_off = any(obstacle.blocks for obstacle in obstacles)
     for link in (*_links_of_attachment(snapshot, attachment, site, hsm), *unread):
         backup = _judge(snapshot, link, attachment, site)
-        if _may_be_spare(backup) and not (backup.is_down and is_isolated):
+        may_be_backup = _may_be_spare(backup) and not (backup.is_silent and is_cut_off)
+        if backup.is_named or (may_be_backup and not site.links):
             yield replace(backup, findings=backup.findings + obstacles)
 
 

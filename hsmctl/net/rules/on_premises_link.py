@@ -45,6 +45,8 @@ class SiteLink:
     id: str
     findings: tuple[NetFinding, ...]
     serves: Serves = Serves.UNKNOWN
+    is_named: bool = False
+    """Whether the client's settings name it."""
 
     @property
     def verdict(self) -> NetVerdict:
@@ -60,6 +62,12 @@ class SiteLink:
     def is_down(self) -> bool:
         """Whether it has an outage."""
         return any(finding.code in OUTAGES for finding in self.findings)
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it is down, or announces no route to the client."""
+        unannounced = (FindingCode.VPN_NO_ACCEPTED_ROUTES, FindingCode.DX_PREFIX_NOT_RECEIVED)
+        return self.is_down or any(finding.code in unannounced for finding in self.findings)
 
 
 def check_client_vpn_link(snapshot: Snapshot, endpoint_id: str, hsm: Endpoint) -> SiteLink:

@@ -18,7 +18,13 @@ from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
 from hsmctl.net.rules.missing_data import not_read_finding
-from hsmctl.net.rules.on_premises import gateways_for_fix, not_connected_finding, site_gateways, why_no_route
+from hsmctl.net.rules.on_premises import (
+    gateways_for_fix,
+    likely_cause,
+    not_connected_finding,
+    site_gateways,
+    why_no_route,
+)
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.peering import Peering, check_state
 from hsmctl.net.rules.route import Route, RouteChoice, RouteTable, TargetKind, choose_route
@@ -299,6 +305,9 @@ def _prepend_causes(path: PacketPath, table: RouteTable, finding: NetFinding) ->
     obstacles = [cause for cause in causes if cause.blocks and cause.code not in _LINK_IS_UP]
     if obstacles:
         yield finding.with_fix_of(obstacles[0])
+    elif finding.only_shows_details and not path.destination.vpc_id:
+        cause = likely_cause(path.possible_gateways(), path.destination)
+        yield replace(finding, sentence=f"{finding.sentence} {cause}".rstrip())
     else:
         yield finding
 
@@ -375,9 +384,9 @@ def _site_gateway_target(path: PacketPath, vpc_id: str) -> RouteTarget | None:
     possible = path.possible_gateways()
     first_hops = path.snapshot.transit_gateways_from(vpc_id)
     targets = set()
-    for site in gateways_for_fix(possible) or possible:
-        if possible[site].serves is Serves.NO:
-            continue
+    if all(links.serves is Serves.NO for links in possible.values()):
+        return None
+    for site in gateways_for_fix(possible) or site_gateways(path.snapshot, path.flow.source.vpc_id):
         if site.gateway_id in first_hops:
             targets.add(("--transit-gateway-id", first_hops[site.gateway_id]))
         elif site in site_gateways(path.snapshot, vpc_id):

@@ -34,15 +34,38 @@ def link_serves(snapshot: Snapshot, link_id: str, gateway: Attachment | str, sit
     """
     if site.client_vpn:
         return Serves.YES if link_id == site.client_vpn else Serves.NO
-    own_answer = _by_own_routes(snapshot, link_id, site.address)
+    answer = _by_routes(snapshot, link_id, gateway, site.address)
+    vpn = (snapshot.vpns or {}).get(link_id)
+    # A BGP link that is known not to announce the address cannot carry it, whatever the settings say.
+    if link_id in site.links and (answer is Serves.UNKNOWN or (vpn is not None and vpn.static)):
+        return Serves.YES
+    return answer
+
+
+def _by_routes(snapshot: Snapshot, link_id: str, gateway: Attachment | str, address: Address) -> Serves:
+    own_answer = _by_own_routes(snapshot, link_id, address)
     if own_answer is not None:
         return own_answer
     if isinstance(gateway, str):
-        return _by_propagated_routes(snapshot, link_id, gateway, site.address)
-    answer = _by_transit_routes(snapshot, gateway.id, site.address)
+        return _by_propagated_routes(snapshot, link_id, gateway, address)
+    answer = _by_transit_routes(snapshot, gateway.id, address)
     if gateway.kind == "client-vpn" and answer is Serves.UNKNOWN:
         return Serves.NO  # it is no site's backup
+    if answer is Serves.UNKNOWN and _announces_only_others(snapshot, gateway, address):
+        return Serves.NO
     return answer
+
+
+def _announces_only_others(snapshot: Snapshot, attachment: Attachment, address: Address) -> bool:
+    """Return whether a VPN propagates BGP routes to a table that has none for the address."""
+    vpn = (snapshot.vpns or {}).get(attachment.resource_id)
+    if vpn is None or vpn.static or not any(tunnel.status == "UP" and tunnel.accepted for tunnel in vpn.tunnels):
+        return False
+    propagations = snapshot.propagations or {}
+    tables = (
+        table for name, table in snapshot.transit_tables.items() if attachment.id in (propagations.get(name) or ())
+    )
+    return any(not any(table.matches(address)) for table in tables)
 
 
 def attachment_prefixes(snapshot: Snapshot, attachment_id: str) -> set[Cidr]:

@@ -27,6 +27,9 @@ PEERINGS = frozenset({"peering", "tgw-peering"})
 
 SITE_KINDS = frozenset({"vpn", "direct-connect-gateway", "client-vpn"})
 """The resource types of attachments that lead out of AWS, and that hsmctl checks."""
+UNMODELLED_SITE_KINDS = frozenset({"connect", "vpn-concentrator"})
+"""The types of attachments that lead to sites over links which hsmctl does not check."""
+
 _USABLE_STATES = frozenset({"", "available", "modifying"})
 
 _PREFERENCE = ("vpc", "direct-connect-gateway", "connect", "vpn", "vpn-concentrator", "client-vpn", "peering")

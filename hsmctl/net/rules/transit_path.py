@@ -12,12 +12,20 @@ continues as if there were one to the destination's VPC, so that the rest is che
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
-from hsmctl.net.rules.on_premises import SiteGateway, backup_attachments, gateways_for_fix, has_static_routing
+from hsmctl.net.rules.on_premises import (
+    SiteGateway,
+    backup_attachments,
+    check_gateway_links,
+    gateways_for_fix,
+    has_static_routing,
+    likely_cause,
+)
 from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
@@ -328,10 +336,19 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
     attachments = tuple(attachments_by_key[key] for key in keys if key in attachments_by_key)
     for attachment in attachments:
         path.add_findings(*check_state(attachment, path.direction))
-    if attachments:
-        # The last step of the path is the route table that has this route.
-        backups = backup_attachments(path.snapshot, gateway_id, path.steps[-1].id, route, path.destination.address)
-        path.follow_links(SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static"))
+    if not attachments:
+        return
+    table_id = path.steps[-1].id
+    site = path.destination
+    backups = backup_attachments(path.snapshot, gateway_id, table_id, route, site.address)
+    gateway = SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static")
+    if site.links and check_gateway_links(path.snapshot, gateway, site, path.flow.source).lead_elsewhere:
+        causes = _why_no_route(path, gateway_id, table_id)
+        path.add_findings(*(cause for cause in causes if cause.code is not FindingCode.TGW_NO_ROUTE))
+        path.add_findings(_misrouted_finding(path, gateway_id, route))
+    else:
+        path.site_prefix = route.cidr
+        path.follow_links(gateway)
 
 
 def _onward_routes(path: PacketPath, far: VpcAttachment) -> list[Route]:
@@ -365,7 +382,11 @@ def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[
         if not _propagates(path, table_id, attachment.id) and not has_static_routing(path.snapshot, attachment):
             yield not_propagated_finding(table_id, attachment.id, path.direction)
             return
-    yield no_route_finding(table_id, destination.address, new_routes(path, gateway_id, table_id), path.direction)
+    static_routes = new_routes(path, gateway_id, table_id)
+    finding = no_route_finding(table_id, destination.address, static_routes, path.direction)
+    if not static_routes and (cause := likely_cause(path.possible_gateways(), destination)):
+        finding = replace(finding, sentence=f"{finding.sentence} {cause}")
+    yield finding
 
 
 def _site_outages(path: PacketPath) -> Iterator[NetFinding]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.net.network_cases import PORTS
+from support.net.network_cases import PORTS, tunnelled
 from support.net.network_rows import (
     Row,
     acl,
@@ -21,6 +21,7 @@ from support.net.network_rows import (
 )
 
 PARTNER = "172.20.0.0/16"
+SUMMARY = "10.0.0.0/8"
 USERS = "10.200.0.0/22"
 """The client range of Client VPN."""
 
@@ -65,6 +66,27 @@ def add_partner(document: Row, *, is_up: bool = True, static: bool = True) -> Ro
         tunnel |= {"Status": "UP" if is_up else "DOWN", "AcceptedRouteCount": 1}
     snapshot["VpnConnections"].insert(0, connection | {"VpnConnectionId": "vpn-partner"})
     return admit(document, PARTNER)
+
+
+def add_summary(document: Row) -> Row:
+    """A data centre that announces `SUMMARY` over `vpn-dc`, at the transit gateway if there is one."""
+    snapshot = document["snapshot"]
+    if snapshot["TransitGateways"]:
+        connection = vpn("TransitGatewayId", "tgw-1")
+        _attach(snapshot, attachment("att-dc", "vpn", "vpn-dc"), SUMMARY)
+    else:
+        connection = vpn("VpnGatewayId", "vgw-1")
+        snapshot["VpnGateways"] = tunnelled()["snapshot"]["VpnGateways"]
+        _route_from_hsms(snapshot, route(SUMMARY, "vgw-1"))
+    snapshot["VpnConnections"].append(connection | {"VpnConnectionId": "vpn-dc"})
+    return document
+
+
+def add_mute_interface(document: Row, subnet_id: str, address: str, fields: Row) -> Row:
+    """`eni-mute`, whose security group has no outbound rule."""
+    document["snapshot"]["SecurityGroups"].append(group("sg-mute") | {"IpPermissionsEgress": []})
+    document["snapshot"]["NetworkInterfaces"].append(interface("eni-mute", subnet_id, address, "sg-mute") | fields)
+    return document
 
 
 def add_vpc(document: Row, start: str = "10.44", *, is_up: bool = True) -> Row:
