@@ -21,7 +21,7 @@ from typing import Self
 from hsmctl import __version__
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.folder import LabFolder, write_private
-from hsmctl.lab.network.address_plan import NetworkPlan, Topology
+from hsmctl.lab.network.address_plan import ALL_LINKS, NetworkPlan, Topology
 
 FORMAT = 1
 """The version of the storage format of the lab's whole folder."""
@@ -49,7 +49,7 @@ class Options:
     seed_keys: int
     """The number of sample keys to create."""
     network: str = Topology.SAME_VPC
-    """How the first client host is connected to the HSMs; a value of `Topology`."""
+    """How the first client host is connected to the HSMs; a value of `Topology`, or `ALL_LINKS`."""
     mode: str = "FIPS"
     clients: int = 1
     """The number of client hosts."""
@@ -68,8 +68,8 @@ class Options:
             value = getattr(self, name)
             if not 1 <= value <= maximum:
                 raise UsageError(f"{name} {value} is not allowed", f"a lab has 1 to {maximum}", f"use 1 to {maximum}")
-        if self.network not in set(Topology):
-            network_names = ", ".join(Topology)
+        if self.network not in (*Topology, ALL_LINKS):
+            network_names = ", ".join((*Topology, ALL_LINKS))
             raise UsageError(
                 f"unknown network {self.network}", f"the networks are {network_names}", "--network same-vpc"
             )
@@ -111,8 +111,10 @@ class LabConfiguration:
     @property
     def network_plan(self) -> NetworkPlan:
         """The addresses and ids of the lab's network, without any clusters or HSMs."""
+        has_all_links = self.options.network == ALL_LINKS
         return NetworkPlan(
-            topology=Topology(self.options.network),
+            topology=Topology.SAME_VPC if has_all_links else Topology(self.options.network),
+            has_all_links=has_all_links,
             region=REGION,
             account_id=self.account_id,
             vpc_id=self.vpc_id,

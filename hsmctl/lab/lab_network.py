@@ -116,7 +116,7 @@ class LabNetwork:
         if fault.name == "net-group" and self.plan.closed_groups:
             why = "the lab has --closed-groups, so its security groups have only the rules that you added"
             raise Conflict("net-group is not possible here", why, "aws ec2 revoke-security-group-ingress")
-        if fault.name != CERTIFICATE:
+        if fault.name != CERTIFICATE and not self.plan.has_all_links:
             check_possible(fault.name, self.plan.topology)
         return fault
 
@@ -211,7 +211,7 @@ def _blocked_hosts(snapshot: Snapshot, plan: NetworkPlan, interface: HsmInterfac
     names = [host_name(host_plan.host) for host_plan in plan.hosts if _is_blocked(snapshot, host_plan, interface)]
     if not names:
         return None
-    if len(names) == plan.clients:
+    if len(names) == len(plan.hosts):
         return b""
     return " ".join(names).encode()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx", "client-vpn")
+LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx", "client-vpn", "all")
 """The kinds of connection between the lab's client host and the HSMs."""
 
 

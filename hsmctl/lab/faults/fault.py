@@ -270,12 +270,12 @@ class ActiveFaults:
         """Return the active faults of a family."""
         return tuple(fault for fault in self._faults if fault.kind.family is family)
 
-    def get(self, fault_id: str) -> Fault:
-        """Return the active fault with this id; raise Conflict if there is none."""
-        for fault in self._faults:
-            if fault.fault_id == fault_id:
-                return fault
-        raise Conflict(f"no fault {fault_id}", "no active fault has this id", "hsmctl lab fault list")
+    def find(self, id_or_name: str) -> tuple[Fault, ...]:
+        """Return the active faults with this id or name; raise Conflict if there is none."""
+        faults = tuple(fault for fault in self._faults if id_or_name in (fault.fault_id, fault.name))
+        if not faults:
+            raise Conflict(f"no fault {id_or_name}", "no active fault has this id or name", "hsmctl lab fault list")
+        return faults
 
     def add(self, fault: Fault) -> Fault:
         """Add a fault; returns it with its new id."""

@@ -80,14 +80,14 @@ class FaultInjector:
         return fault
 
     def clear(self, fault_id: str | None) -> tuple[Fault, ...]:
-        """Clear the fault with this id, or all if None; returns what was cleared.
+        """Clear the faults with this id or name, or all if None; returns what was cleared.
 
         Raises:
-            Conflict: no active fault has this id.
+            Conflict: no active fault has this id or name.
             HsmctlError: it cannot be cleared now, and stays active.
         """
         with self._lock:
-            faults = self.active.all() if fault_id is None else (self.active.get(fault_id),)
+            faults = self.active.all() if fault_id is None else self.active.find(fault_id)
             cleared = tuple(sorted(faults, key=lambda fault: _CLEARING_ORDER.index(fault.kind.family)))
             for fault in cleared:
                 self._clear(fault)

@@ -34,6 +34,8 @@ class NetFault:
     edit: Edit
     codes: Mapping[Topology, FindingCode]
     """The finding code that `net explain` must report, for each topology in which the fault is possible."""
+    hits: Topology = Topology.SAME_VPC
+    """The client host that it affects in a lab with all links."""
 
 
 def check_possible(name: str, topology: Topology) -> None:
@@ -49,10 +51,12 @@ def with_faults(document: Document, plan: NetworkPlan, faults: Iterable[Fault]) 
     """Apply faults to a document in place and return it. Each affects its HSM's zone, or else all zones."""
     zones = {hsm.hsm_id: hsm.zone for hsm in plan.hsms}
     for fault in faults:
+        kind = NET_FAULTS[fault.name]
+        host = next(host for host in plan.hosts if host.topology is kind.hits) if plan.has_all_links else plan
         if fault.hsm is None:
-            NET_FAULTS[fault.name].edit(document, plan, tuple(plan.subnets))
+            kind.edit(document, host, tuple(plan.subnets))
         elif zone := zones.get(fault.hsm):
-            NET_FAULTS[fault.name].edit(document, plan, (zone,))
+            kind.edit(document, host, (zone,))
     return document
 
 
@@ -60,7 +64,8 @@ def _drop_routes(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) 
     """Remove the route back to the client, and route propagation, from the HSMs' route tables."""
     for table in _hsm_tables(document, plan, zones):
         table["Routes"] = [route for route in table["Routes"] if route["DestinationCidrBlock"] != plan.client_cidr]
-        table["PropagatingVgws"] = []
+        if plan.topology.on_premises:
+            table["PropagatingVgws"] = []
 
 
 def _close_acl(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) -> None:
@@ -73,15 +78,13 @@ def _close_acl_to_replies(document: Document, plan: NetworkPlan, zones: tuple[st
 
 
 def _revoke_group(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -> None:
-    """Remove the rule for the client's addresses, and the client's membership in the cluster's groups.
-
-    Only the interfaces of client hosts have an `Attachment`, so those of the HSMs keep their groups.
-    """
+    """Remove the rule for the client's addresses, and the client's membership in the cluster's groups."""
+    interface_ids = _affected_ids(plan, "eni")
     for group in document["SecurityGroups"]:
-        if group["GroupId"] in plan.groups:
+        if group["GroupId"] in plan.groups and not plan.has_all_links:
             group["IpPermissions"] = [rule for rule in group["IpPermissions"] if not rule["IpRanges"]]
     for interface in document["NetworkInterfaces"]:
-        if "Attachment" in interface:
+        if interface["NetworkInterfaceId"] in interface_ids:
             interface["Groups"] = [
                 membership for membership in interface["Groups"] if membership["GroupId"] not in plan.groups
             ]
@@ -92,14 +95,17 @@ def _delete_peering(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -
 
     EC2 still lists a deleted peering for some time (VPC peering guide, "Delete").
     """
+    peering_ids = _affected_ids(plan, "pcx")
     for peering in document["VpcPeeringConnections"]:
+        if peering["VpcPeeringConnectionId"] not in peering_ids:
+            continue
         peering["Status"] = {"Code": "deleted", "Message": f"Deleted by {plan.account_id}"}
         for side in ("RequesterVpcInfo", "AccepterVpcInfo"):
             peering[side].pop("CidrBlock")
             peering[side].pop("CidrBlockSet")
     for table in document["RouteTables"]:
         for route in table["Routes"]:
-            if "VpcPeeringConnectionId" in route:
+            if route.get("VpcPeeringConnectionId") in peering_ids:
                 route["State"] = "blackhole"
 
 
@@ -132,7 +138,8 @@ def _take_tunnels_down(document: Document, plan: NetworkPlan, _: tuple[str, ...]
 
 def _take_bgp_down(document: Document, plan: NetworkPlan, _: tuple[str, ...]) -> None:
     """Leave the link up, but stop the exchange of routes over it."""
-    _mark_tunnels_down(document, "IPSEC IS UP")
+    if plan.topology is Topology.VPN:
+        _mark_tunnels_down(document, "IPSEC IS UP")
     for interface in document["VirtualInterfaces"]:
         for peer in interface["bgpPeers"]:
             peer["bgpStatus"] = "down"
@@ -160,21 +167,34 @@ NET_FAULTS: Mapping[str, NetFault] = {
             Topology.VPN: FindingCode.VGW_PROPAGATION_OFF,
             Topology.DX: FindingCode.VGW_PROPAGATION_OFF,
         },
+        hits=Topology.PEERING,
     ),
     "net-acl": NetFault(_close_acl, dict.fromkeys(_ALL_TOPOLOGIES, FindingCode.NACL_FWD_INGRESS_DENY)),
     "net-acl-replies": NetFault(
         _close_acl_to_replies, dict.fromkeys(_ALL_TOPOLOGIES, FindingCode.NACL_RET_EGRESS_DENY)
     ),
     "net-group": NetFault(_revoke_group, dict.fromkeys(_ALL_TOPOLOGIES, FindingCode.SG_INGRESS_NO_MATCH)),
-    "net-peering-deleted": NetFault(_delete_peering, {Topology.PEERING: FindingCode.PCX_NOT_ACTIVE}),
-    "net-zone-detached": NetFault(_detach_zones, {Topology.TGW: FindingCode.TGW_AZ_NOT_ATTACHED}),
-    "net-propagation": NetFault(_stop_propagation, {Topology.TGW: FindingCode.TGW_PROPAGATION_MISSING}),
-    "net-tunnel": NetFault(_take_one_tunnel_down, {Topology.VPN: FindingCode.VPN_ONE_TUNNEL_DOWN}),
-    "net-tunnels": NetFault(_take_tunnels_down, {Topology.VPN: FindingCode.VPN_TUNNELS_ALL_DOWN}),
-    "net-bgp": NetFault(_take_bgp_down, {Topology.VPN: FindingCode.VPN_BGP_DOWN, Topology.DX: FindingCode.DX_BGP_DOWN}),
-    "net-prefixes": NetFault(_narrow_prefixes, {Topology.DX: FindingCode.DX_ALLOWED_PREFIX_MISMATCH}),
+    "net-peering-deleted": NetFault(
+        _delete_peering, {Topology.PEERING: FindingCode.PCX_NOT_ACTIVE}, hits=Topology.PEERING
+    ),
+    "net-zone-detached": NetFault(_detach_zones, {Topology.TGW: FindingCode.TGW_AZ_NOT_ATTACHED}, hits=Topology.VPN),
+    "net-propagation": NetFault(
+        _stop_propagation, {Topology.TGW: FindingCode.TGW_PROPAGATION_MISSING}, hits=Topology.VPN
+    ),
+    "net-tunnel": NetFault(_take_one_tunnel_down, {Topology.VPN: FindingCode.VPN_ONE_TUNNEL_DOWN}, hits=Topology.VPN),
+    "net-tunnels": NetFault(_take_tunnels_down, {Topology.VPN: FindingCode.VPN_TUNNELS_ALL_DOWN}, hits=Topology.VPN),
+    "net-bgp": NetFault(
+        _take_bgp_down, {Topology.VPN: FindingCode.VPN_BGP_DOWN, Topology.DX: FindingCode.DX_BGP_DOWN}, hits=Topology.DX
+    ),
+    "net-prefixes": NetFault(_narrow_prefixes, {Topology.DX: FindingCode.DX_ALLOWED_PREFIX_MISMATCH}, hits=Topology.DX),
 }
 """The faults by their names in `fault.KINDS`."""
+
+
+def _affected_ids(plan: NetworkPlan, kind: str) -> set[str]:
+    """Return the ids of this kind of every client host; in a lab with all links, only of the fault's own."""
+    hosts = (plan,) if plan.has_all_links else plan.hosts
+    return {host.client_id(kind) for host in hosts}
 
 
 def _hsm_tables(document: Document, plan: NetworkPlan, zones: tuple[str, ...]) -> Iterator[Row]:
@@ -209,6 +229,10 @@ def _mark_tunnels_down(document: Document, message: str, count: int | None = Non
 
 
 def _withdraw_bgp_routes(document: Document, plan: NetworkPlan) -> None:
-    """Remove the routes that were learned over BGP."""
-    for table in document["RouteTables"]:
-        table["Routes"] = [route for route in table["Routes"] if route["DestinationCidrBlock"] != plan.client_cidr]
+    """Remove the client's routes that were learned over BGP; a VPC's route to a transit gateway is static."""
+    for routes in (*(table["Routes"] for table in document["RouteTables"]), *document["TgwRoutes"].values()):
+        routes[:] = [
+            route
+            for route in routes
+            if route["DestinationCidrBlock"] != plan.client_cidr or "TransitGatewayId" in route
+        ]

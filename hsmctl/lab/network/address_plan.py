@@ -45,6 +45,11 @@ class Topology(StrEnum):
         return self not in (Topology.VPN, Topology.DX)
 
 
+ALL_LINKS = "all"
+"""The value of `--network` for a lab with a client host in each of `TOPOLOGIES_OF_ALL`."""
+TOPOLOGIES_OF_ALL = (Topology.SAME_VPC, Topology.PEERING, Topology.VPN, Topology.DX)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HsmInterface:
     """One HSM and its network interface."""
@@ -76,20 +81,18 @@ class NetworkPlan:
     """The number of client hosts."""
     closed_groups: bool = False
     """Whether the clusters' security groups admit no client host until a user adds a rule, as on AWS."""
+    has_all_links: bool = False
+    """Whether the first hosts have `TOPOLOGIES_OF_ALL`. The VPN then ends at a transit gateway."""
     host: int = 1
     """The number, from 1, of the client host that `topology` and the `client…` members describe."""
 
     @property
     def hosts(self) -> tuple[NetworkPlan, ...]:
-        """The plan for each client host. After the first, even-numbered hosts have a peered VPC of their own.
-
-        The odd-numbered ones are in the HSMs' VPC.
-        """
-        other_hosts = (
-            replace(self, host=number, topology=Topology.SAME_VPC if number % 2 else Topology.PEERING)
-            for number in range(2, self.clients + 1)
-        )
-        return (self, *other_hosts)
+        """The plan for each client host. Of the further ones, every second has a peered VPC of its own."""
+        first = TOPOLOGIES_OF_ALL if self.has_all_links else (self.topology,)
+        numbers = range(len(first) + 1, self.clients + 1)
+        further = (Topology.SAME_VPC if number % 2 else Topology.PEERING for number in numbers)
+        return tuple(replace(self, host=number, topology=kind) for number, kind in enumerate((*first, *further), 1))
 
     def client_id(self, kind: str) -> str:
         """Return the id of the client host's resource of this kind, which is an id prefix such as `sg`."""
@@ -127,8 +130,8 @@ class NetworkPlan:
         """The CIDR block of clients: a subnet of the HSMs' VPC, another VPC, or an on-premises network.
 
         The third octet divides the lab's /16 into four ranges, so that no blocks overlap. 0 to 63 is the HSMs' VPC, in
-        which host N has the /24 at 10 + N. 64 to 127 is the first host's own VPC. From 128, each further peered host N
-        has the /24 at 128 + N. 192 to 255 is on premises.
+        which host N has the /24 at 10 + N. 64 to 127 is the first host's own VPC. From 128, each further outside host N
+        has the /24 at 128 + N. 192 to 255 is the first host's site.
         """
         if self.topology is Topology.SAME_VPC:
             return self.in_lab_network(f"{10 + self.host}.0/24")

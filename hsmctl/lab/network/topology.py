@@ -5,7 +5,7 @@ The description is a "document": a dict whose sections hold rows in the format o
 then adds the injected faults.
 
 `lab up --network NAME` selects the link: the first client host is in the HSMs' VPC, in a VPC behind a peering or a
-transit gateway, or outside AWS behind a VPN, Direct Connect or Client VPN.
+transit gateway, or outside AWS behind a VPN, Direct Connect or Client VPN. `all` combines four of them.
 """
 
 from __future__ import annotations
@@ -51,23 +51,21 @@ def _add_peering(document: Document, plan: NetworkPlan) -> None:
 
 
 def _add_transit_gateway(document: Document, plan: NetworkPlan) -> None:
-    """Add a transit gateway with an attachment for each VPC, and one route table with their routes.
+    """Add a transit gateway with attachments for the HSMs' VPC and the client's VPC or VPN, and one route table.
 
-    Each attachment has a subnet in every zone that its VPC uses.
+    A VPC's attachment has a subnet in every zone that its VPC uses.
     """
     gateway_id = plan.id("tgw", "client")
     table_id = plan.id("tgw-rtb", "client")
     _add_routes_both_ways(document, plan, "TransitGatewayId", gateway_id)
     zones = tuple(plan.subnets)
-    attachments = [
-        (plan.id("tgw-attach", "hsm"), plan.vpc_id, plan.vpc_cidr, _add_attachment_subnets(document, plan, "", zones)),
-        (
-            plan.id("tgw-attach", "client"),
-            plan.client_vpc_id,
-            plan.client_cidr,
-            _add_attachment_subnets(document, plan, "client", zones[:1]),
-        ),
-    ]
+    subnets_by_vpc = {plan.vpc_id: _add_attachment_subnets(document, plan, "", zones)}
+    attachments = [(plan.id("tgw-attach", "hsm"), "vpc", plan.vpc_id, plan.vpc_cidr)]
+    if plan.topology is Topology.VPN:
+        attachments.append((plan.id("tgw-attach", "client"), "vpn", plan.id("vpn", "client"), plan.client_cidr))
+    else:
+        attachments.append((plan.id("tgw-attach", "client"), "vpc", plan.client_vpc_id, plan.client_cidr))
+        subnets_by_vpc[plan.client_vpc_id] = _add_attachment_subnets(document, plan, "client", zones[:1])
     options = {"SecurityGroupReferencingSupport": "disable", "VpnEcmpSupport": "enable"}
     owner = plan.account_id
     document["TransitGateways"] = [
@@ -79,12 +77,12 @@ def _add_transit_gateway(document: Document, plan: NetworkPlan) -> None:
             "TransitGatewayId": gateway_id,
             "TransitGatewayOwnerId": owner,
             "ResourceOwnerId": owner,
-            "ResourceType": "vpc",
-            "ResourceId": vpc_id,
+            "ResourceType": kind,
+            "ResourceId": resource_id,
             "State": "available",
             "Association": {"TransitGatewayRouteTableId": table_id, "State": "associated"},
         }
-        for attachment_id, vpc_id, _, _ in attachments
+        for attachment_id, kind, resource_id, _ in attachments
     ]
     document["TransitGatewayVpcAttachments"] = [
         {
@@ -93,19 +91,22 @@ def _add_transit_gateway(document: Document, plan: NetworkPlan) -> None:
             "VpcId": vpc_id,
             "VpcOwnerId": owner,
             "State": "available",
-            "SubnetIds": list(subnet_ids),
+            "SubnetIds": list(subnets_by_vpc[vpc_id]),
             "Options": {"Ipv6Support": "disable", "ApplianceModeSupport": "disable"},
         }
-        for attachment_id, vpc_id, _, subnet_ids in attachments
+        for attachment_id, kind, vpc_id, _ in attachments
+        if kind == "vpc"
     ]
-    document["TgwRoutes"] = {
-        table_id: [_propagated_route(cidr, attachment_id, vpc_id) for attachment_id, vpc_id, cidr, _ in attachments]
-    }
+    document["TgwRoutes"] = {table_id: [_propagated_route(*attachment) for attachment in attachments]}
     document["TgwPropagations"] = {table_id: [attachment_id for attachment_id, _, _, _ in attachments]}
 
 
 def _add_vpn(document: Document, plan: NetworkPlan) -> None:
-    gateway_id = _add_vpn_gateway(document, plan)
+    if plan.has_all_links:
+        _add_transit_gateway(document, plan)
+        gateway = {"TransitGatewayId": plan.id("tgw", "client")}
+    else:
+        gateway = {"VpnGatewayId": _add_vpn_gateway(document, plan)}
     addresses = ("203.0.113.1", "203.0.113.2")
     tunnels = [
         {"OutsideIpAddress": address, "Status": "UP", "StatusMessage": "1 BGP ROUTES", "AcceptedRouteCount": 1}
@@ -115,7 +116,7 @@ def _add_vpn(document: Document, plan: NetworkPlan) -> None:
     document["VpnConnections"] = [
         {
             "VpnConnectionId": plan.id("vpn", "client"),
-            "VpnGatewayId": gateway_id,
+            **gateway,
             "State": "available",
             "Options": {"StaticRoutesOnly": False, "LocalIpv4NetworkCidr": "0.0.0.0/0", "TunnelOptions": keys},
             "CustomerGatewayConfiguration": f"<vpn_connection>{plan.secret('configuration')}</vpn_connection>",
@@ -245,8 +246,8 @@ def _add_attachment_subnets(
     return tuple(subnet_ids.values())
 
 
-def _propagated_route(cidr: str, attachment_id: str, vpc_id: str) -> Row:
-    attachment = {"TransitGatewayAttachmentId": attachment_id, "ResourceType": "vpc", "ResourceId": vpc_id}
+def _propagated_route(attachment_id: str, kind: str, resource_id: str, cidr: str) -> Row:
+    attachment = {"TransitGatewayAttachmentId": attachment_id, "ResourceType": kind, "ResourceId": resource_id}
     return {
         "DestinationCidrBlock": cidr,
         "Type": "propagated",
@@ -256,13 +257,14 @@ def _propagated_route(cidr: str, attachment_id: str, vpc_id: str) -> Row:
 
 
 def _add_vpn_gateway(document: Document, plan: NetworkPlan) -> str:
-    """Add a virtual private gateway that propagates the client's route into all route tables; returns its id."""
+    """Add a virtual private gateway that propagates the client's route into the HSMs' VPC; returns its id."""
     gateway_id = plan.id("vgw", "client")
     attachment = {"VpcId": plan.vpc_id, "State": "attached"}
     document["VpnGateways"] = [{"VpnGatewayId": gateway_id, "State": "available", "VpcAttachments": [attachment]}]
     for table in document["RouteTables"]:
-        table["PropagatingVgws"] = [{"GatewayId": gateway_id}]
-        table["Routes"].append(route(plan.client_cidr, "GatewayId", gateway_id, "EnableVgwRoutePropagation"))
+        if table["VpcId"] == plan.vpc_id:
+            table["PropagatingVgws"] = [{"GatewayId": gateway_id}]
+            table["Routes"].append(route(plan.client_cidr, "GatewayId", gateway_id, "EnableVgwRoutePropagation"))
     return gateway_id
 
 

@@ -173,7 +173,8 @@ def cluster_group(plan: NetworkPlan, group_id: str) -> Row:
     """
     member_rule = _hsm_ports_rule(group_id)
     outside_hosts = [host for host in plan.hosts if host.topology is not Topology.SAME_VPC]
-    client_rules = [] if plan.closed_groups else [_hsm_ports_rule(cidr=host.source_cidr) for host in outside_hosts]
+    cidrs = [f"{host.client_address}/32" if plan.has_all_links else host.source_cidr for host in outside_hosts]
+    client_rules = [] if plan.closed_groups else [_hsm_ports_rule(cidr=cidr) for cidr in cidrs]
     return group(plan, group_id, plan.vpc_id, [member_rule, *client_rules], [member_rule])
 
 

@@ -113,13 +113,13 @@ def net_fault(session: Session, name: str, hsm: str | None, heal: float | None) 
     )
 
 
-@verb("clear", "hsmctl lab fault clear f1", "hsmctl lab fault clear --all")
-@click.argument("fault_id", metavar="ID", required=False, type=Completed("active fault"))
+@verb("clear", "hsmctl lab fault clear f1", "hsmctl lab fault clear net-route", "hsmctl lab fault clear --all")
+@click.argument("fault_id", metavar="ID|NAME", required=False, type=Completed("active fault"))
 @click.option("--all", "everything", is_flag=True, help="Clear every fault.")
 def clear_fault(session: Session, fault_id: str | None, *, everything: bool) -> int:
     """Clear a fault and undo its effects."""
     if everything == (fault_id is not None):
-        raise UsageError("lab fault clear", "give a fault id or --all, not both", "hsmctl lab fault list")
+        raise UsageError("lab fault clear", "give a fault's id or name, or --all, not both", "hsmctl lab fault list")
     cleared = session.without_context.use(LabProgram).clear(fault_id)
     _recheck(session, cleared)
     return session.show_local(CLEAR, tuple(map(to_fault_row, cleared)), ContextKind.LAB)

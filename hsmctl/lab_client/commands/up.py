@@ -50,7 +50,7 @@ class LabUp:
     "hsmctl lab up",
     "hsmctl lab up --demo",
     "hsmctl lab up --hsms 32 --azs 4 --seed-keys 200",
-    "hsmctl lab up --network tgw",
+    "hsmctl lab up --network all",
     "hsmctl lab up --mode NON_FIPS",
     "hsmctl lab up --empty --clients 3 --closed-groups",
     "hsmctl lab up --workload --key-changes 6000",
@@ -92,7 +92,7 @@ class LabUp:
     type=click.Choice(LAB_NETWORKS),
     default=LAB_NETWORKS[0],
     show_default=True,
-    help="Connection between the first client host and the HSMs.",
+    help="Connection between the first client host and the HSMs. all: a host each for same-vpc, peering, vpn, dx.",
 )
 @click.option(
     "--clients",

@@ -128,7 +128,7 @@ BLOCKING_FAULTS = {
 
 
 @needs_dropped_packets
-@pytest.mark.parametrize("network", LAB_NETWORKS)
+@pytest.mark.parametrize("network", [name for name in LAB_NETWORKS if name != "all"])
 def test_every_hsm_is_reachable_until_a_fault_blocks_it(network: str, lab_with) -> None:
     lab = lab_with(network)
     assert {verdict for verdict, _ in lab.explained().values()} == {NetVerdict.REACHABLE}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.lab.lab_networks import CASES, plan
 
@@ -10,7 +12,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.faults.fault import KINDS, Family, Fault, new_fault
 from hsmctl.lab.faults.network import NET_FAULTS, check_possible, with_faults
 from hsmctl.lab.lab_network import CERTIFICATE
-from hsmctl.lab.network.address_plan import NetworkPlan, Topology
+from hsmctl.lab.network.address_plan import ALL_LINKS, NetworkPlan, Topology
 from hsmctl.lab.network.topology import healthy_network
 from hsmctl.lab_client.values import LAB_NETWORKS
 from hsmctl.net.rules.explain import PathQuery, explain
@@ -26,7 +28,7 @@ def pairs(place: NetworkPlan, *faults: Fault) -> list[PairResult]:
         for hsm in place.hsms
     ]
     questions = [PathQuery(hsm=hsm, ports=(2223,), group_id="sg-hsm") for hsm in hsms]
-    return [pair for question in questions for pair in explain(snapshot, place.client, question)]
+    return [pair for host in place.hosts for question in questions for pair in explain(snapshot, host.client, question)]
 
 
 @pytest.mark.parametrize("topology", Topology)
@@ -54,6 +56,17 @@ def test_a_fault_in_the_zone_of_an_hsm_concerns_no_other(name: str) -> None:
     assert [pair.verdict for pair in found] == [NetVerdict.REACHABLE, NetVerdict.BLOCKED, NetVerdict.REACHABLE]
 
 
+@pytest.mark.parametrize("clients", [1, 6])
+@pytest.mark.parametrize("name", NET_FAULTS)
+def test_with_all_links_a_fault_hits_only_its_own_client(name: str, clients: int) -> None:
+    place = replace(plan(Topology.SAME_VPC), has_all_links=True, clients=clients)
+    host = next(host for host in place.hosts if host.topology is NET_FAULTS[name].hits)
+    fault = Fault(name=name, hsm="hsm-2" if "hsm" in KINDS[name].takes else None)
+    failing = [pair for pair in pairs(place, fault) if pair.primary]
+    assert {pair.client for pair in failing} == {host.client_name}
+    assert {pair.primary.code for pair in failing} <= set(NET_FAULTS[name].codes.values())
+
+
 def test_faults_add_up() -> None:
     first, second, _ = pairs(plan(Topology.PEERING), Fault(name="net-route", hsm="hsm-1"), Fault(name="net-group"))
     assert {FindingCode.RT_NO_ROUTE, FindingCode.SG_INGRESS_NO_MATCH} <= {finding.code for finding in first.findings}
@@ -78,4 +91,4 @@ def test_a_fault_that_cannot_be_is_refused() -> None:
 def test_every_network_fault_can_be_asked_for_and_every_network_chosen() -> None:
     known = {kind.name for kind in KINDS.values() if kind.family is Family.NETWORK}
     assert known == {*NET_FAULTS, CERTIFICATE}
-    assert set(LAB_NETWORKS) == set(Topology)
+    assert set(LAB_NETWORKS) == {*Topology, ALL_LINKS}
