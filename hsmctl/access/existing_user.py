@@ -10,7 +10,7 @@ from hsmctl.access.user import UserAccounts
 from hsmctl.access.user_settings import UserSettings
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import AlreadyExists, Conflict, PinError
+from hsmctl.base.errors import AlreadyExists, Conflict, PinError, SourceBlocked
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
@@ -67,6 +67,8 @@ class ExistingUser(Service):
         except PinError as error:
             if error.unknown_message:
                 raise
+            if isinstance(error, SourceBlocked):
+                raise _difference(user.name, error.why, error.hint) from error
             raise _difference(user.name, f"the password in {where} was refused", fix) from error
         return "a login works"
 

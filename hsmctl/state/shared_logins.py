@@ -168,7 +168,9 @@ class SharedLogins(LocalLogins):
                 if etag:
                     with self._bucket.optional(_NOT_SHARED):
                         self._put(outcome, etag)
-            if not has_worked:
+            # Without a version, both facts share one note, and an admin's next login needs the refusal.
+            is_own_refusal = login.is_admin and self._note(attempt, _ANY_VALUE) == _Result.REFUSED
+            if not has_worked and not is_own_refusal:
                 self._set_note(attempt, attempt.version, _Result.ACCEPTED)
 
     def has_refused(self, breaker: FileBreaker, cluster_id: str, login: Login) -> bool:

@@ -240,7 +240,7 @@ def test_an_admins_refusal_blocks_the_whole_source_and_reveals_nothing(team):
 def test_only_the_machine_that_was_refused_tries_an_admins_corrected_password(team):
     team.is_admin = True
     team.log_in("a")
-    assert team.log_in("a", "current") == "accepted"
+    assert [team.log_in("a", "current") for _ in range(3)] == ["accepted"] * 3
     assert team.log_in("b") == "blocked"
     assert "file:/run/pin" in team.run("login", "status").out
     team.run("login", "reset", "ops")
@@ -277,5 +277,6 @@ def test_runners_that_make_sure_of_a_user_share_one_refusal(team, option, monkey
         hsms.gate = login_gate(connection, connection.breaker)
         words = ("user", "create", "ops", "--role", "crypto-user", "--if-missing", *option)
         assert "was refused" in hsmctl(team, *words, context=context, folder=team.folder / runner).err
+    assert "login reset ops" in hsmctl(team, *words, context=context, folder=team.folder / "c").err
     assert hsms.attempts == ["ops"]
     assert option or team.log_in("check", "stale password", source) == "blocked"
