@@ -6,6 +6,7 @@ from fnmatch import fnmatchcase
 
 import pytest
 from support.changes.ordinary_world import ordinary
+from support.changes.scenes import BACKUP, second_backup
 from support.command_run import hsmctl
 from support.net.connectivity import row, scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
@@ -21,6 +22,9 @@ from hsmctl.posture.rules.snapshot_kinds import KINDS, KindScope, ObjectKind
 SECRET = "arn:aws:secretsmanager:eu-central-1:111122223333:secret:"
 READS_ONE = PolicyStatement(allows=True, actions=("secretsmanager:GetSecretValue",), resources=(f"{SECRET}app",))
 READS_ALL = replace(READS_ONE, resources=("*",))
+READS_PARAMETER = PolicyStatement(
+    allows=True, actions=("ssm:GetParameter",), resources=("arn:aws:ssm:*:*:parameter/a",)
+)
 TAGGED = (IamCondition("StringEquals", "aws:ResourceTag/team", ("pay",)),)
 OPEN_RULE = {"IpProtocol": "tcp", "FromPort": 22, "ToPort": 22, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}
 DENY_ALL = {"RuleNumber": 7, "Protocol": "-1", "RuleAction": "deny", "Egress": False, "CidrBlock": "0.0.0.0/0"}
@@ -46,6 +50,7 @@ class Audit:
         document = json.loads(path.read_text())
         data = document["data"]
         del data["version"]
+        del data["ready_backups"]
         data["objects"] = [item for item in data["objects"] if KINDS[item["kind"]].since_version == 1]
         for item in data["objects"]:
             item["values"].pop("secretsmanager:GetSecretValue on", None)
@@ -132,6 +137,8 @@ def test_every_kind_scope_and_value_is_declared(audit, network):
     ("before", "after"),
     [
         ((READS_ONE,), (READS_ALL,)),
+        ((READS_PARAMETER,), (replace(READS_PARAMETER, resources=("*",)),)),
+        ((READS_PARAMETER,), (READS_PARAMETER, replace(READS_ALL, actions=("ssm:GetParametersByPath",)))),
         ((replace(READS_ALL, not_resources=(f"{SECRET}admin",)),), (READS_ALL,)),
         ((READS_ALL, replace(READS_ONE, allows=False)), (READS_ALL,)),
         ((replace(READS_ALL, conditions=TAGGED),), (READS_ALL,)),
@@ -296,3 +303,37 @@ def test_a_change_is_reported_although_cloudtrail_is_denied(audit):
     audit.world.account.policies["role/app"] = (READS_ALL,)
     audit.world.trail.error = Denied("cloudtrail:LookupEvents")
     assert audit.diff()["unread"] == ["events of iam: cloudtrail:LookupEvents"]
+
+
+def test_access_to_parameter_store_is_not_new_beside_an_old_snapshot(audit):
+    audit.make_baseline_old()
+    audit.world.account.policies.update({"role/app": (READS_ONE, READS_PARAMETER), "role/web": (READS_PARAMETER,)})
+    assert audit.changes() == []
+
+
+def test_a_backup_that_still_exists_has_only_changed(audit):
+    second_backup(audit.world)
+    for verb, says in (
+        ("retain", "never expires: no → yes"),
+        ("release", "never expires: yes → no"),
+        (f"delete --confirm {BACKUP[-6:]}", "state: ready → pending_deletion"),
+        ("restore", "state: pending_deletion → ready"),
+    ):
+        assert audit.run("backup", *verb.split(), BACKUP).code == 0
+        (change,) = audit.diff()["changes"]
+        assert (change["word"], change["says"]) == ("changed", says)
+        audit.take_baseline()
+
+
+def test_a_retained_backup_that_is_gone_was_removed(audit):
+    audit.run("backup", "retain", BACKUP)
+    audit.take_baseline()
+    audit.world.plane.backups = lambda *_, **__: ()
+    assert audit.changes() == ["removed backup"]
+
+
+def test_a_deleted_cluster_leaves_its_backups_and_audit_log(audit):
+    audit.run("backup", "retain", BACKUP)
+    audit.take_baseline()
+    audit.world.plane.held.clear()
+    assert {"removed cluster", "removed backup", "removed audit log"} & set(audit.changes()) == {"removed cluster"}

@@ -33,7 +33,8 @@ from hsmctl.posture.rules.trail_rules import selects_changes
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
-WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS)
+_PARAMETER_ACTIONS = ("ssm:GetParameter", "ssm:GetParameters", "ssm:GetParametersByPath", "ssm:GetParameterHistory")
+WATCHED_ACTIONS = (*DELETE_ACTIONS, *CHANGE_ACTIONS, *OPEN_PORT_ACTIONS, *READ_SECRET_ACTIONS, *_PARAMETER_ACTIONS)
 """The IAM actions for which a snapshot records who may do them."""
 
 
@@ -59,6 +60,8 @@ class PostureSnapshot:
     """The ids of the clusters to which it was limited; empty if it has all of the region."""
     version: int = 1
     """Says which kinds of objects were recorded; 1 in 0.6.0 and earlier."""
+    ready_backups: tuple[str, ...] = ()
+    """The ids of all ready backups. They only tell a backup that was released or restored from one that is gone."""
 
     @property
     def cluster_ids(self) -> set[str]:
@@ -74,6 +77,7 @@ def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> Post
     """Return the snapshot of the facts about an account and its clusters."""
     scopes = [_ScopeFacts(account.account, account, _ACCOUNT_SOURCES)]
     scopes += [_ScopeFacts(facts.cluster.cluster_id, facts, _cluster_sources(facts.cluster)) for facts in clusters]
+    sharings = [facts.sharing.value for facts in clusters if isinstance(facts.sharing, Ok)]
     return PostureSnapshot(
         account=account.account,
         region=account.region,
@@ -81,6 +85,7 @@ def snapshot_of(account: AccountFacts, clusters: Sequence[ClusterFacts]) -> Post
         version=SNAPSHOT_VERSION,
         objects=tuple(item for scope in scopes for item in scope.objects()),
         unread=tuple(unread_kind for scope in scopes for unread_kind in scope.unread()),
+        ready_backups=tuple(backup_id for sharing in sharings for backup_id in sharing.accounts),
     )
 
 

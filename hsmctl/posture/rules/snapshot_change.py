@@ -6,14 +6,19 @@ An object is identified by its kind, its name and its scope, which is the id of 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.text_format import list_names
-from hsmctl.posture.rules.snapshot import PostureSnapshot, UnreadKind
+from hsmctl.posture.rules.snapshot import WATCHED_ACTIONS, PostureSnapshot, UnreadKind
 from hsmctl.posture.rules.snapshot_kinds import KINDS, ChangeWord, KindScope, ObjectKind, SnapshotObject, declaration_of
+
+_ObjectIndex = dict[tuple[str, str, str], SnapshotObject]
+"""Objects by their kind, scope and name."""
+_ORDINARY_BACKUP = {"state": "ready", "never expires": "no"}
+"""The values with which every backup begins. A snapshot has no object for such a backup."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +98,7 @@ def describe_left_out(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[st
         yield f"Left out the clients' security groups that only one snapshot has: {list_names(groups)}"
     if topics := dict.fromkeys(KINDS[kind].topic for kind in KINDS if not _is_recorded(kind, old, new)):
         yield (
-            f"Left out {', '.join(topics)} and the resources of IAM permissions, "
+            f"Left out access to Parameter Store, {', '.join(topics)} and the resources of IAM permissions, "
             "which a snapshot of an earlier release lacks"
         )
 
@@ -102,8 +107,7 @@ def author_searches(
     changes: Sequence[SnapshotChange], old: PostureSnapshot, new: PostureSnapshot
 ) -> list[AuthorSearch]:
     """Return the search for the author of each change."""
-    before = _index_objects(old)
-    after = _index_objects(new)
+    before, after = _objects_to_compare(old, new)
     searches = []
     for change in changes:
         key = (change.kind, change.scope, change.name)
@@ -168,8 +172,7 @@ def _may_be_out_of_view(item: SnapshotObject, comparable_groups: set[tuple[str, 
 def _find_changes(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[SnapshotChange]:
     old_gaps = set(_own_gaps(old, new))
     new_gaps = set(_own_gaps(new, old))
-    before = _index_objects(old)
-    after = _index_objects(new)
+    before, after = _objects_to_compare(old, new)
     comparable_groups = _comparable_groups(old, new)
     for key in dict.fromkeys((*before, *after)):
         old_item = before.get(key)
@@ -212,8 +215,37 @@ def _without_caller(unread: UnreadKind) -> UnreadKind:
     return replace(unread, why=re.sub(r"User: \S+", "", unread.why))
 
 
-def _index_objects(snapshot: PostureSnapshot) -> Mapping[tuple[str, str, str], SnapshotObject]:
+def _index_objects(snapshot: PostureSnapshot) -> _ObjectIndex:
     return {(item.kind, item.scope, item.name): item for item in snapshot.objects}
+
+
+def _objects_to_compare(old: PostureSnapshot, new: PostureSnapshot) -> tuple[_ObjectIndex, _ObjectIndex]:
+    """Return the objects of both snapshots, so that none looks added or removed because one does not record it."""
+    deleted_clusters = old.cluster_ids - new.cluster_ids
+    before = {
+        key: item
+        for key, item in _index_objects(old).items()
+        if not (item.scope in deleted_clusters and declaration_of(item.kind).outlives_cluster)
+    }
+    after = _index_objects(new)
+    for key, item in (before | after).items():
+        if item.kind == ObjectKind.BACKUP:
+            before.setdefault(key, replace(item, values=_ORDINARY_BACKUP))
+            if item.name in new.ready_backups:
+                after.setdefault(key, replace(item, values=_ORDINARY_BACKUP))
+    if min(old.version, new.version) == 1:
+        return _without_parameter_store(before), _without_parameter_store(after)
+    return before, after
+
+
+def _without_parameter_store(objects: _ObjectIndex) -> _ObjectIndex:
+    """Remove the permissions for Parameter Store, and the principals that may do no other watched action."""
+    remaining = {}
+    for key, item in objects.items():
+        values = {name: value for name, value in item.values.items() if not name.startswith("ssm:")}
+        if item.kind != ObjectKind.PRINCIPAL or values.keys() & WATCHED_ACTIONS:
+            remaining[key] = replace(item, values=values)
+    return remaining
 
 
 def _make_change(word: ChangeWord, item: SnapshotObject, says: str) -> SnapshotChange:

@@ -87,6 +87,8 @@ class KindDeclaration:
     """The service whose events CloudTrail lists under `resource`; empty if they are in the cluster's timeline."""
     severities: Mapping[ChangeWord, RuleSeverity] = field(default_factory=dict)
     """Every change that is not listed is medium."""
+    outlives_cluster: bool = False
+    """Whether AWS keeps such an object after its cluster is deleted, when snapshots no longer read it."""
     since_version: int = 1
     later_values: tuple[str, ...] = ()
     """Patterns for the values that older snapshots lack. They are compared only if both snapshots have them."""
@@ -183,9 +185,9 @@ KINDS: Mapping[str, KindDeclaration] = {
     ObjectKind.BACKUP: KindDeclaration(
         topic="backups",
         scope=KindScope.CLUSTER,
-        values={"state": (*_DELETES_BACKUP, *_RESTORES_BACKUP), "never expires": _RETAINS_BACKUP},
-        added_by=(*_RETAINS_BACKUP, *_DELETES_BACKUP),
+        values={"state=pending*": _DELETES_BACKUP, "state=ready": _RESTORES_BACKUP, "never expires": _RETAINS_BACKUP},
         removed_by=(*_RETAINS_BACKUP, *_DELETES_BACKUP, *_RESTORES_BACKUP, "BackupDeletedPermanently"),
+        outlives_cluster=True,
     ),
     ObjectKind.NETWORK_RULE: KindDeclaration(  # named GROUP DIRECTION PORTS PEER
         topic="security groups",
@@ -227,6 +229,7 @@ KINDS: Mapping[str, KindDeclaration] = {
         added_by=("CreateLogGroup",),
         removed_by=("DeleteLogGroup",),
         service="logs",
+        outlives_cluster=True,
         severities={ChangeWord.ADDED: _LOW, ChangeWord.CHANGED: _HIGH, ChangeWord.REMOVED: _HIGH},
         since_version=2,
     ),
@@ -249,7 +252,7 @@ KINDS: Mapping[str, KindDeclaration] = {
         topic="IAM permissions",
         scope=KindScope.ACCOUNT,
         values={
-            **dict.fromkeys(("cloudhsm:*", "ec2:*", "secretsmanager:*", "restrictions"), _SETS_PERMISSIONS),
+            **dict.fromkeys(("cloudhsm:*", "ec2:*", "secretsmanager:*", "ssm:*", "restrictions"), _SETS_PERMISSIONS),
             "trust policy": ("UpdateAssumeRolePolicy", "CreateRole"),
         },
         added_by=(*_SETS_PERMISSIONS, "CreateUser", "CreateRole"),
