@@ -63,6 +63,7 @@ _LAST_ACTIONS = (
     ClusterAction.WAIT_GONE,
     ClusterAction.WAIT_BACKUP,
     ClusterAction.CHECK_ADDRESSES,
+    ClusterAction.FINISH_REPAIR,
     AccessAction.UPDATE_CLIENTS,
 )
 """The steps with which a change of HSMs can end."""

@@ -21,7 +21,7 @@ import click
 from hsmctl.app.cluster_clients import check_clients
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, command_arguments
 from hsmctl.app.form_labels import field_help, field_label, form_title
-from hsmctl.app.plans import blocked_zones, end_if_parked, playbook_of, with_guards, with_warnings
+from hsmctl.app.plans import blocked_zones, end_if_parked, plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, to_usage_error
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
@@ -138,6 +138,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
         playbook=playbook_of,
         with_warnings=with_warnings,
         with_guards=with_guards,
+        plan_repair=plan_repair,
         end_if_parked=end_if_parked,
         check_clients=check_clients,
         blocked_zones=blocked_zones,

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -200,6 +201,15 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
     plan = connection.use(ReachCheck).add_reach_check(plan, waivers)
     plan = connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
     return replace(plan, made_at=connection.clock.now())  # a long listing must not use up the time to confirm it
+
+
+def plan_repair(connection: Connection, cluster: Cluster, hsm: str, waivers: Waivers, wait: timedelta | None) -> Plan:
+    """Plan the replacement of a faulty HSM, with the check that no client needs it."""
+    from hsmctl.access.reach_check import ReachCheck
+    from hsmctl.sync.hsm_repair import HsmRepairs
+
+    plan = connection.use(HsmRepairs).plan(cluster, hsm, waivers, wait)
+    return connection.use(ReachCheck).add_reach_check(plan, waivers)
 
 
 def end_if_parked(session: Session, cluster: Cluster) -> None:

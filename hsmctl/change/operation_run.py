@@ -26,6 +26,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.change.playbook import Playbook, Runner
 from hsmctl.change.rules.event import (
+    ENDED_EARLY,
     AfterPause,
     Event,
     OperationFinished,
@@ -35,7 +36,7 @@ from hsmctl.change.rules.event import (
     StepStarted,
 )
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
-from hsmctl.change.rules.plan import Effect, Precondition, Step
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, with_resuming_advice
@@ -79,6 +80,8 @@ class OperationRun:
         yield OperationStarted(operation.operation_id, operation.plan)
         results = operation.found
         for record in operation.left:
+            if ENDED_EARLY in results:
+                break
             step_results = yield from self._run_step(record, results)
             results.update(step_results)
             self._done[record.number] = step_results
@@ -264,7 +267,7 @@ class OperationRun:
 
     def _enforce(self, check: Precondition) -> None:
         """Raise Conflict if a repeated check has failed. Warn if it is incomplete now, but was not in the plan."""
-        if not check.met and self._has_changed_something():
+        if not check.met and self._has_changed_something() and not self._stop_note():
             check = with_resuming_advice(check, self.operation.operation_id)
         check.check()
         if check.unknown:
@@ -277,12 +280,18 @@ class OperationRun:
 
         A wait raises Conflict for a state from which AWS cannot finish, such as a failed copy.
         """
+        if isinstance(error, Conflict) and not record.changed and (note := self._stop_note()):
+            self._record("operation-abandoned", reason=str(error))
+            raise OperationFailed(error.what, error.why + f"; {note}", error.hint) from error
         is_last_wait = record.waits_for_aws and record.number == len(self.operation.steps)
         is_in_vain = is_last_wait and isinstance(error, Conflict) and not isinstance(error, CloudHsmRefusal)
         if isinstance(error, OperationFailed) or is_in_vain:
             self._record("operation-abandoned", reason=str(error))
         elif not self._has_changed_something():
             self._record("operation-refused")
+
+    def _stop_note(self) -> str:
+        return self.playbook.stop_note(self.operation.with_done(self._done))
 
     def _has_changed_something(self) -> bool:
         operations_by_id = {operation.operation_id: operation for operation in self.journal.summary().operations}
@@ -333,6 +342,27 @@ class OperationRun:
 
     def _record(self, kind: str, **fields: object) -> None:
         self.journal.append(kind, {"operation": self.operation.operation_id, **fields})
+
+
+def run_without_lock(plan: Plan, playbook: Playbook, clock: Clock) -> Generator[Event, None, dict[int, StepResults]]:
+    """Run the first steps of a plan that need no lock, and return their results by number. Nothing is recorded."""
+    results_by_number: dict[int, StepResults] = {}
+    for number, step in enumerate(plan.steps, 1):
+        runner = playbook.runners.get(step.action)
+        if runner is None or runner.needs_lock:
+            break
+        if number == 1:
+            yield OperationStarted("", plan)
+        yield StepStarted(number, step)
+        began = clock.now()
+        with closing(runner.run(step, {"cluster_id": plan.target})) as progress:
+            try:
+                while True:
+                    yield StepProgress(number, next(progress), clock.now() - began)
+            except StopIteration as end:
+                results_by_number[number] = end.value
+        yield StepDone(number, results_by_number[number])
+    return results_by_number
 
 
 def _find_runner(playbook: Playbook, step: Step) -> Runner:

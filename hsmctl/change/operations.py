@@ -20,7 +20,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
 from hsmctl.base.text_format import list_numbers, shell_word
-from hsmctl.change.operation_run import OperationRun
+from hsmctl.change.operation_run import OperationRun, run_without_lock
 from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
 from hsmctl.change.playbook import Runner as Runner
@@ -84,6 +84,9 @@ class Operations:
         if self.clock.monotonic() - began > PROMPT_SECONDS:
             unattended_since = None
         caller = self._verify_caller(plan)
+        first_results = yield from run_without_lock(plan, playbook, self.clock)
+        if first_results:
+            unattended_since = None
         with self.locks.hold(plan.target, lock_account(plan)):
             self.check_free(plan)
             has_paused = unattended_since is None or self._is_overtaken(plan, unattended_since)
@@ -91,7 +94,9 @@ class Operations:
             # Store what each host, token and setting that the steps name refers to now, to compare when resuming.
             plan = replace(plan, meanings=playbook.surroundings.meanings(plan, playbook.uses(operation)))
             self._record(operation, "operation-started", caller=caller.arn, break_glass=break_glass, plan=plan)
-            operation = playbook.upgrade_steps(operation)
+            for number, results in first_results.items():
+                self._record(operation, "step-done", number=number, found=dict(results))
+            operation = playbook.upgrade_steps(operation.with_done(first_results))
             checks = OperationChecks(operation, playbook, has_paused=has_paused, reasons={})
             yield from self._new_run(operation, playbook, checks).events()
 
@@ -180,8 +185,8 @@ class Operations:
     def close_if_impossible(self, operation_id: str, reviewed: Sequence[Precondition]) -> None:
         """Abandon an operation and raise OperationFailed, if its review has found that it can never be finished."""
         for check in reviewed:
-            if ENDS_OPERATION in check.inputs:
-                error = OperationFailed(check.problem, check.why, check.inputs[ENDS_OPERATION])
+            if ENDS_OPERATION in check.inputs and not check.met:
+                error = OperationFailed(check.refusal, check.why, check.inputs[ENDS_OPERATION])
                 self.abandon(operation_id, str(error))
                 raise error
 

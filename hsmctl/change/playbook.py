@@ -49,6 +49,9 @@ class Runner:
     fresh_checks: bool = False
     """Whether the step is stopped if its checks have become too old, for example because the machine slept. The age is
     tested at each progress text, so `run` must yield one right before its change, and none after."""
+    needs_lock: bool = True
+    """False for a repeatable step without checks. At the head of a plan it runs before the operation is recorded, so
+    that it blocks no other change, not even after a crash."""
     uses: Callable[[Step, StepResults], Uses] = lambda _, __: Uses()
     """Names the files, client hosts, tokens and settings that the step still needs."""
     secrets: Callable[[Step, Operation], Iterable[StepSecret]] = lambda _, __: ()
@@ -83,6 +86,8 @@ class Playbook:
     """Called before anything is recorded; raises an error to refuse the start."""
     risk: Callable[[Operation], str] = lambda _: ""
     """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
+    stop_note: Callable[[Operation], str] = lambda _: ""
+    """For an operation that a refusal ends, because its command goes on from any state: what it leaves behind."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
     check_result: Callable[[Plan, StepResults], None] = lambda _, __: None

@@ -15,7 +15,7 @@ from dataclasses import replace
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
-from hsmctl.change.rules.impact import AFFECTS_OTHERS, MISSES_HSM, REPEAT, THROUGH_HOST, Impact, guards_of
+from hsmctl.change.rules.impact import AFFECTS_OTHERS, MISSES_HSM, REPEAT, THROUGH_HOST, HoldTerms, Impact, guards_of
 from hsmctl.change.rules.interlock import (
     AWAITS_COUNTS,
     DISCONNECTED_WAIVER,
@@ -39,6 +39,8 @@ def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
         with playbook.open_readers() as readers:
             for guard, number in _guards_with_last_step(plan, playbook):
                 result = readers[guard.key](guard, {})
+                if HoldTerms.of(guard.inputs).stops_only_step:
+                    result = result.postponed("nothing is deleted")
                 step = steps[number - 1]
                 # Scripts find a guard beside its step's other checks, but in the plan if that deletes HSMs.
                 if step.preconditions and "hsm" not in step.inputs:
@@ -80,6 +82,18 @@ def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precond
         for guard in guards_of(step, playbook.impact(step), plan, can_finish_later=can_finish_later):
             guards[guard.key, *guard.inputs.values()] = guard, number
     return list(guards.values())
+
+
+def _is_due(guard: Precondition, number: int, last_step: int) -> bool:
+    if HoldTerms.of(guard.inputs).stops_only_step:
+        return number == last_step
+    return number <= last_step
+
+
+def _ending_operation(check: Precondition, note: str) -> Precondition:
+    if check.met or ENDS_OPERATION in check.inputs:
+        return check
+    return replace(check, why=check.why + f"; {note}", inputs={**check.inputs, ENDS_OPERATION: check.fix})
 
 
 def _way_to_finish(plan: Plan, playbook: Playbook) -> str:
@@ -135,7 +149,7 @@ class OperationChecks:
         own_checks = self._with_reader(record.step.preconditions)
         if record.step.effect is Effect.WAIT:
             return own_checks
-        guards = (guard for guard, last_step in self._guards if record.number <= last_step)
+        guards = (guard for guard, last_step in self._guards if _is_due(guard, record.number, last_step))
         return [*guards, *self._plan_checks, *own_checks]
 
     def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
@@ -207,6 +221,8 @@ class OperationChecks:
                 step_results = runner.look(record.step, {**operation.found, **record.before})
                 if step_results is not None:
                     return self.present_plan(operation.with_done({record.number: step_results}))
+            if not record.changed and (note := self._playbook.stop_note(operation)):
+                checks = [_ending_operation(check, note) for check in checks]
         to_compare = (check for check in self._plan.checks if check.fingerprint)
         steps = tuple(replace(step, preconditions=()) for step in self._plan.steps)
         return replace(self._plan, steps=steps, preconditions=(*checks, *to_compare))
@@ -239,7 +255,9 @@ class OperationChecks:
             )
         except Conflict as error:
             what = f"step {record.number} can run"
-            fix = error.hint + "; to close the operation: " + _abandon_command(operation)
+            fix = error.hint
+            if record.changed or not self._playbook.stop_note(operation):
+                fix += "; to close the operation: " + _abandon_command(operation)
             yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=fix)
         except HsmctlError as error:
             what = f"step {record.number} is checked when it starts"

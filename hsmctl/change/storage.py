@@ -26,6 +26,11 @@ class Hold:
     set_by: str
     """The local user."""
 
+    @property
+    def identity(self) -> str:
+        """A text by which a plan recognizes this hold, and no later one."""
+        return f"{self.set_at.isoformat()} {self.set_by}"
+
 
 class HoldsUnread(HsmctlError):
     """A team's holds could not be read, so there may be more than this machine knows.

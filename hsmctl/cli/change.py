@@ -425,7 +425,8 @@ class _ProgressReporter:
                 self._plan = plan
                 self._row_numbers = {row.step_numbers[0]: row.number for row in plan_rows(plan.steps)}
                 self._counts_steps = is_summarized(plan)
-                self._say(f"operation {operation_id}")
+                if operation_id:
+                    self._say(f"operation {operation_id}")
             case StepStarted(number, step):
                 self._text = ""
                 self._shown_at = timedelta()
@@ -463,7 +464,7 @@ class _ProgressReporter:
 
     def note_risk(self) -> None:
         """Store the danger that a destructive operation leaves, so that the answer or error begins with it."""
-        if self._plan is None or not self._plan.destructive:
+        if self._plan is None or not self._plan.destructive or not self.operation_id:
             return
         connection = self.session.connection
         with suppress(HsmctlError):  # the journal may be what has failed

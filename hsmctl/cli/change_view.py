@@ -14,7 +14,7 @@ from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clip_long_words, elapsed_text
-from hsmctl.change.rules.event import OperationFinished
+from hsmctl.change.rules.event import ENDED_EARLY, OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
 from hsmctl.change.rules.plan_rows import plan_rows
@@ -319,8 +319,8 @@ def _change_lines(change: CompletedChange, _: Page) -> Iterator[str]:
     and `hsm_2` are both shown as "hsm".
     """
     outcome = "Done" if change.operation_id else "Already done"
-    yield f"{Mark.REPORTED.glyph} {outcome}: {change.title}"
     results = dict(change.found)
+    yield f"{Mark.REPORTED.glyph} {outcome}: {results.pop(ENDED_EARLY, change.title)}"
     next_command = results.pop("next", "") or change.next  # a step's own suggestion replaces the general one
     for name, value in results.items():
         is_in_title = name == "cluster_id" and value in change.title

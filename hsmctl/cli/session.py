@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
@@ -60,6 +61,8 @@ class Session:
     """Adds the warnings of other packages to a plan, such as those about drift."""
     with_guards: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
     """Adds the checks of keys and network paths to a plan that adds or deletes HSMs, with the operator's waivers."""
+    plan_repair: Callable[[Connection, Cluster, str, Mapping[SafetyCheck, str], timedelta | None], Plan]
+    """Plans the guarded replacement of a faulty HSM, with the operator's waivers and the time to wait for AWS."""
     check_clients: Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]] = lambda *_: {}
     """Checks the client hosts of a cluster within a time limit in seconds."""
     blocked_zones: Callable[[Connection, Cluster], Mapping[str, int]] = lambda _, __: {}

@@ -9,6 +9,7 @@ from dataclasses import replace
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.playbook import Reader
+from hsmctl.change.rules.impact import HoldTerms
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
@@ -26,12 +27,16 @@ class Guards(Service):
         with self.use(ChangePreconditions).shared_readers() as readers:
             yield {**readers, SafetyCheck.HOLD: self._read_hold}
 
-    def check_hold(self, cluster_id: str) -> Precondition:
-        """Check that the cluster is not on hold."""
+    def check_hold(self, cluster_id: str, own_hold: str | None = None) -> Precondition:
+        """Check that the cluster is not on hold, or only has the hold whose `identity` is given."""
         try:
-            return no_hold(cluster_id, Ok(self.connection.holds.of(cluster_id)))
+            hold = self.connection.holds.of(cluster_id)
         except HsmctlError as error:
             return no_hold(cluster_id, Failed(error))
+        check = no_hold(cluster_id, Ok(hold))
+        if hold and hold.identity == own_hold:
+            return replace(check, what="the cluster is on hold only for this repair", holds=True)
+        return check
 
     def check_connected(self, cluster_id: str, host: str) -> Precondition:
         """Check that a host is connected to every HSM, for a change that is part of a step of another kind."""
@@ -41,4 +46,5 @@ class Guards(Service):
             return readers[guard.key](guard, {})
 
     def _read_hold(self, guard: Precondition, results: StepResults) -> Precondition:
-        return replace(self.check_hold(guard.inputs.get("cluster_id") or results["cluster_id"]), inputs=guard.inputs)
+        cluster_id = guard.inputs.get("cluster_id") or results["cluster_id"]
+        return replace(self.check_hold(cluster_id, HoldTerms.of(guard.inputs).own_hold), inputs=guard.inputs)

@@ -93,7 +93,7 @@ class Hsms(Service):
         title = f"add {pluralize(len(zones), 'HSM')} to {cluster.cluster_id}"
         steps = self._addition_steps(cluster, zones, waivers)
         warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones, are_named=are_named))
-        return self._plan(title, cluster, steps, joining=len(zones), warnings=warnings)
+        return self.plan_of_steps(title, cluster, steps, joining=len(zones), warnings=warnings)
 
     def plan_remove(self, cluster: Cluster, names: Sequence[str], waivers: Waivers) -> Plan:
         """Plan to delete these HSMs, given by id or IP address, one after the other.
@@ -106,7 +106,7 @@ class Hsms(Service):
         steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
         target = hsms[0].hsm_id if len(hsms) == 1 else pluralize(len(hsms), "HSM")
         title = f"remove {target} from {cluster.cluster_id}"
-        return self._plan(title, cluster, steps, leaving=hsms)
+        return self.plan_of_steps(title, cluster, steps, leaving=hsms)
 
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
         """Plan to reach the `wanted` number of HSMs in each zone, first adding and then removing HSMs.
@@ -135,7 +135,7 @@ class Hsms(Service):
                 for zone, count in wanted.items()
             )
             title = f"{cluster.cluster_id} already has {pluralize(total, 'HSM')}"
-            return self._plan(title, cluster, with_final_size(waits, size), warnings=warnings)
+            return self.plan_of_steps(title, cluster, with_final_size(waits, size), warnings=warnings)
         steps: tuple[Step, ...] = ()
         if change.add:
             check_may_add(cluster, change.add)
@@ -147,7 +147,9 @@ class Hsms(Service):
         steps = (*steps, *self._removal_steps(cluster, change.remove, wanted, joining, waivers))
         title = f"scale {cluster.cluster_id} from {len(existing_hsms(cluster))} to {total} HSMs"
         steps = with_final_size(steps, size)
-        return self._plan(title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings)
+        return self.plan_of_steps(
+            title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings
+        )
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
@@ -168,7 +170,7 @@ class Hsms(Service):
             title += f" at {hsm.address}"
         else:
             steps = self._add_then_delete(cluster, hsm, waivers)
-        return self._plan(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
+        return self.plan_of_steps(title, cluster, steps, leaving=[hsm], joining=1, deletes_first=keep_ip)
 
     def runners(self) -> Mapping[str, Runner]:
         """Return the runner of each step."""
@@ -285,7 +287,7 @@ class Hsms(Service):
         """Return the precondition that the HSMs are healthy, except those whose ids are in `leaving`."""
         return self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers, leaving=leaving)
 
-    def _plan(
+    def plan_of_steps(
         self,
         title: str,
         cluster: Cluster,
@@ -611,7 +613,7 @@ def check_size(cluster: Cluster, total: int) -> None:
 
 
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
-    replacement = Command("hsm replace", hsm_id, cluster=cluster.cluster_id)
+    replacement = Command("hsm replace", hsm_id, cluster=cluster.cluster_id, options={"--repair": True})
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
 
 

@@ -28,7 +28,7 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
@@ -51,6 +51,7 @@ _CHECKED_ELSEWHERE = (
     SafetyCheck.HOLD,
     SafetyCheck.CONNECTED,
     SafetyCheck.LAST_COPY,
+    SafetyCheck.FAULTY,
     SafetyCheck.REACH,
     SafetyCheck.CLIENT_VERSIONS,
 )
@@ -70,19 +71,22 @@ class SafetyChecks(Service):
         (`has_keys_on_hsms`).
         """
         checks = list(_ALWAYS)
-        samples: Outcome[Samples] = Ok({})
         if safety_checks.has_keys(cluster):
             checks += _WITH_KEYS
             if not sum(leaving.left(cluster).values()) and safety_checks.has_keys_on_hsms(cluster):
                 checks += _BEFORE_LAST_HSM
-            samples = self._key_counts(cluster)
-        return tuple(self._run_check(key, cluster, leaving, samples, waivers) for key in checks)
+        return self.check_removal(cluster, leaving, checks, waivers)
 
     def before_all(
         self, cluster: Cluster, *keys: SafetyCheck, waivers: Waivers, leaving: frozenset[str] = frozenset()
     ) -> tuple[Precondition, ...]:
         """Run the checks named by `keys` for the whole cluster. The health of the HSMs in `leaving` is ignored."""
-        removal = Removal(hsm_ids=leaving, keep={})
+        return self.check_removal(cluster, Removal(hsm_ids=leaving, keep={}), keys, waivers)
+
+    def check_removal(
+        self, cluster: Cluster, removal: Removal, keys: Sequence[SafetyCheck], waivers: Waivers
+    ) -> tuple[Precondition, ...]:
+        """Run the checks named by `keys`."""
         samples: Outcome[Samples] = Ok({})
         if SafetyCheck.COUNTS in keys:
             samples = self._key_counts(cluster)
@@ -115,6 +119,19 @@ class SafetyChecks(Service):
             return {}
         return latest_common_counts(select_recent(samples.value, self.clock.now()))
 
+    def counts_until_last_of(self, cluster: Cluster, hsm_id: str, metric: str) -> Samples:
+        """Return the recent values of all HSMs; if that one has none, those from the day on which it last had any."""
+        read = partial(self.use(AwsMetrics).samples, cluster.cluster_id)
+        hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
+        recent = read(hsm_ids, metric, self.context.conveniences.counts_span)
+        if recent.get(hsm_id):
+            return recent
+        days = read([hsm_id], metric, LONGEST_RETENTION).get(hsm_id)
+        if not days:
+            return recent
+        earlier = self.use(AwsMetrics).samples_of_day(cluster.cluster_id, hsm_ids, metric, days[-1].at)
+        return {**recent, **{counted_id: values for counted_id, values in earlier.items() if values}}
+
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
         """Return whether AWS reports the HSM as DEGRADED or unhealthy."""
         if hsm.state is HsmState.DEGRADED:
@@ -146,7 +163,7 @@ class SafetyChecks(Service):
         late_ids: Sequence[str] = ()
         if key in _WITH_KEYS and len(safety_checks.existing_hsms(clusters[0])) > 1:
             if AWAITS_COUNTS in precondition.inputs:
-                samples, late_ids = self._await_counts(clusters[0], started)
+                samples, late_ids = self.await_counts(clusters[0], started)
             else:
                 samples = self._key_counts(clusters[0])
         rechecked = safety_checks.with_old_counts(self._run_check(key, clusters[0], removal, samples, {}), late_ids)
@@ -154,7 +171,7 @@ class SafetyChecks(Service):
             return rechecked  # the operator accepted unknown counts, not the loss of keys
         return rechecked.waived_by(precondition.waived)
 
-    def _await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:
+    def await_counts(self, cluster: Cluster, since: datetime) -> tuple[Outcome[Samples], Sequence[str]]:
         """Wait up to ten minutes until each healthy HSM has a key count from after `since`.
 
         Return the counts, and the HSMs whose counts are still older.

@@ -19,6 +19,7 @@ from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.leftovers import Leftovers
+from hsmctl.sync.hsm_repair import HsmRepairs
 from hsmctl.sync.removal_check import RemovalCheck
 
 
@@ -37,6 +38,7 @@ class AllClusterSteps(Service):
         """
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
+        cluster_playbook = self.use(HsmRepairs).added_to(cluster_playbook)
         cluster_playbook = self.use(ClientUpdates).extend_playbook(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]

@@ -30,6 +30,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out, run_within
+from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState
@@ -425,23 +426,26 @@ class EvidenceChecks(Service):
     def with_steps(
         self, cluster: Cluster, report: CoverageReport, memory: Memory, deadline: float | None
     ) -> CoverageReport:
-        """Return the report with the operator's next steps added to each finding.
-
-        The steps depend on what was done already, which is collected in a `Situation`: earlier checks, hsmctl's earlier
-        actions and interrupted operations from the journal, the hold that blocks deletions in the cluster, and the
-        cluster's section of the settings. A hold or a journal that cannot be read counts as empty.
-
-        Crypto users whose keys the last check did not list (`unlisted_owners`) get a command that stores their
-        passwords. A finding about missing counts is reworded if its HSMs are too new to have metrics.
-        """
+        """Return the report with the operator's next steps added to each finding."""
         if not report.findings:
             return report
+        observations = (*memory.observations, *filter(None, [report.observation]))
+        situation = self.situation(cluster, report.evidence, observations)
+        needed_findings = drop_needless_count_note(report.findings)
+        silent_ids = {hsm_id for finding in needed_findings for hsm_id in uncounted_hsms(finding, report.evidence)}
+        new_ids = new_hsms(self.connection, situation, silent_ids, deadline_for_extras(self.clock, deadline))
+        findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in needed_findings]
+        return replace(report, findings=with_next_steps(findings, situation))
+
+    def situation(self, cluster: Cluster, evidence: ClusterEvidence, observations: Sequence[Observation]) -> Situation:
+        """Add what was done already to a check. A hold or a journal that cannot be read counts as empty."""
         situation = Situation(
             cluster=cluster,
             now=self.clock.now(),
-            observations=(*memory.observations, *filter(None, [report.observation])),
-            unhealthy=report.evidence.unhealthy,
-            key_counts=report.evidence.series.get(KEY_METRIC, {}),
+            observations=observations,
+            unhealthy=evidence.unhealthy,
+            key_counts=evidence.series.get(KEY_METRIC, {}),
+            has_stored_password=is_stored(self.connection.context_of(cluster).password),
             has_client_hosts=has_client_host(self.connection.context_of(cluster)),
             price_per_hour=self.context.price_per_hour,
             checked_users=self.connection.context_of(cluster).checked_users,
@@ -458,12 +462,7 @@ class EvidenceChecks(Service):
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
-        situation = replace(situation, password_command=store_passwords)
-        needed_findings = drop_needless_count_note(report.findings)
-        silent_ids = {hsm_id for finding in needed_findings for hsm_id in uncounted_hsms(finding, report.evidence)}
-        new_ids = new_hsms(self.connection, situation, silent_ids, deadline_for_extras(self.clock, deadline))
-        findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in needed_findings]
-        return replace(report, findings=with_next_steps(findings, situation))
+        return replace(situation, password_command=store_passwords)
 
     def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
         """Add the host's connections and configured addresses, and the users, quorum values and trust anchors.

@@ -58,12 +58,19 @@ class ClusterHolds(Service):
             if existing:
                 why = f"by {existing.set_by}: {existing.reason}"
                 raise AlreadyExists(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
-        hold = Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
-        self.journal.append(
-            HOLD_SET, {"cluster": cluster_id, "reason": reason, "for_keys": self._keys_differ(cluster_id)}
-        )
-        self.connection.holds.put(hold)
+        hold = self.new_hold(cluster_id, reason)
+        self.store(hold)
         return hold
+
+    def new_hold(self, cluster_id: str, reason: str) -> Hold:
+        """Return a hold of this user that begins now, without storing it."""
+        return Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
+
+    def store(self, hold: Hold) -> None:
+        """Record and set the hold of a cluster that has none."""
+        for_keys = self._keys_differ(hold.cluster_id)
+        self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
+        self.connection.holds.put(hold)
 
     def _keys_differ(self, cluster_id: str) -> bool:
         """Return whether the cluster's stored history shows that its keys differ between HSMs.

@@ -9,23 +9,26 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta
 from itertools import count
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import is_stored
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook
-from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import remaining_deletions
-from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, has_keys
-from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.cluster.rules.safety_checks import awaiting_new_counts, existing_hsms, has_keys
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
@@ -34,9 +37,10 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.sync.owner_passwords import password_command
-from hsmctl.sync.replica_cli_check import ReplicaCliChecks
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.replica_cli_check import ReadingsContradict, ReplicaCliChecks
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.last_copy import (
     PAUSES,
     LastCopyInputs,
@@ -53,8 +57,11 @@ from hsmctl.sync.rules.last_copy import (
     why_incomplete,
     without_outdated_holders,
 )
+from hsmctl.sync.rules.repair_guard import RepairGuard, RepairTerms
 
 _logger = logging.getLogger(__name__)
+_COUNTS_SETTLE_WITHIN = timedelta(minutes=30)
+"""How long a repair waits until its new HSM has enough counts."""
 
 
 class RemovalCheck(Service):
@@ -103,9 +110,87 @@ class RemovalCheck(Service):
         context = self.connection.context_of(cluster)
         return bool(context.user and is_stored(context.password) and self.connection.host_names(cluster))
 
+    def levels(self, cluster: Cluster) -> frozenset[EvidenceLevel]:
+        """Return the evidence that can be read without a prompt."""
+        levels = {EvidenceLevel.CONTROL}
+        if self.connection.host_names(cluster):
+            levels.add(EvidenceLevel.HOST)
+        if self.reads_keys(cluster):
+            levels.add(EvidenceLevel.LOGIN)
+        return frozenset(levels)
+
+    def examine(self, cluster: Cluster, hsm: Hsm, *, is_preview: bool = False) -> RepairGuard:
+        """Search a faulty HSM for last copies. Its health and the counts are read last, because a listing takes long.
+
+        Args:
+            is_preview: Whether to use only AWS and earlier checks. That never clears a deletion.
+        """
+        failed_ids = self.failed_ids(cluster, hsm)
+        failed_count = len(failed_ids) if hsm.hsm_id in failed_ids else 0
+        search = _LastCopySearch(self, cluster, {hsm.hsm_id}, failed_count)
+        risks, report = search.preview() if is_preview else search.run()
+        cluster = self.account.cluster(cluster.cluster_id)
+        failed_ids = self.failed_ids(cluster, hsm)
+        has_failed = hsm.hsm_id in failed_ids
+        failure = risks.failure
+        if self.reads_keys(cluster) and not is_preview:
+            failure = failure or why_incomplete(report, len(failed_ids) if has_failed else 0)
+        key_counts: Samples = {}
+        free_users: Samples = {}
+        try:
+            key_counts = self.use(SafetyChecks).counts_until_last_of(cluster, hsm.hsm_id, KEY_METRIC)
+            if has_failed:
+                free_users = self.use(SafetyChecks).counts_until_last_of(cluster, hsm.hsm_id, USER_METRIC)
+        except HsmctlError as error:
+            failure = failure or str(error)
+        situation = self.use(EvidenceChecks).situation(cluster, report.evidence, search.observations(report))
+        situation = replace(situation, unhealthy=failed_ids, key_counts=key_counts)
+        if not self.reads_keys(cluster) and not situation.were_keys_checked(situation.remaining_hsms((hsm.hsm_id,))):
+            failure = failure or "hsmctl has no stored login, and no sync check has covered the other HSMs"
+        return RepairGuard(
+            faulty=FaultyHsm(hsm, situation),
+            risks=replace(risks, failure=failure),
+            evidence=report.evidence,
+            free_users=free_users,
+        )
+
+    def failed_ids(self, cluster: Cluster, faulty: Hsm) -> set[str]:
+        """Return the HSMs with keys that AWS reports as DEGRADED or unhealthy; raise if it is unknown for `faulty`."""
+        failed_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.is_degraded_member}
+        unhealthy = self.use(SafetyChecks).unhealthy(cluster)
+        if isinstance(unhealthy, Ok):
+            failed_ids |= unhealthy.value & {hsm.hsm_id for hsm in cluster.active_hsms}
+        elif faulty.hsm_id not in failed_ids:
+            raise unhealthy.error
+        return failed_ids
+
+    def _recheck_repair(self, planned: Precondition, cluster: Cluster) -> Precondition:
+        """Repeat the check of a faulty HSM. If it rests on counts, they must be newer than its start."""
+        inputs = LastCopyInputs.of(planned.inputs)
+        terms = RepairTerms.of(planned.inputs)
+        may_wait = AWAITS_COUNTS in planned.inputs and self.context.conveniences.late_counts
+        began = self.clock.now()
+        if may_wait and terms.hidden_keys is not None:
+            self.use(SafetyChecks).await_counts(cluster, began)
+        while hsm := next((hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving), None):
+            guard = self.examine(cluster, hsm)
+            is_late = may_wait and guard.rests_on_counts_before(began)
+            can_improve = is_late if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
+            if not (may_wait and can_improve) or self.clock.now() - began > _COUNTS_SETTLE_WITHIN:
+                if is_late:
+                    failure = guard.risks.failure or "CloudWatch has no new key counts"
+                    guard = replace(guard, risks=replace(guard.risks, failure=failure))
+                return guard.check(inputs, terms)
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
+            self.use(SafetyChecks).await_counts(cluster, began if is_late else self.clock.now())
+            cluster = self.account.cluster(cluster.cluster_id)
+        return no_last_copy(cluster.cluster_id, self._risks(cluster, inputs.leaving), inputs)
+
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
         """Repeat the check just before a deletion; `results` are those of the operation's earlier steps."""
         cluster = self.account.cluster(results["cluster_id"])
+        if RepairTerms.of(planned.inputs).fault:
+            return self._recheck_repair(planned, cluster)
         inputs = LastCopyInputs.of(planned.inputs)
         risks = RemovalRisks()
         if has_keys(cluster):
@@ -117,7 +202,8 @@ class RemovalCheck(Service):
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
-        return _LastCopySearch(self, cluster, leaving).risks()
+        risks, _report = _LastCopySearch(self, cluster, leaving).run()
+        return risks
 
 
 class _LastCopySearch:
@@ -131,7 +217,10 @@ class _LastCopySearch:
     result.
     """
 
-    def __init__(self, service: RemovalCheck, cluster: Cluster, leaving: Collection[str]) -> None:
+    def __init__(
+        self, service: RemovalCheck, cluster: Cluster, leaving: Collection[str], failed_count: int = 0
+    ) -> None:
+        self._failed_count = failed_count  # how many HSMs need not answer
         self._service = service
         self._cluster = cluster
         self._leaving = leaving
@@ -140,7 +229,17 @@ class _LastCopySearch:
         self._failure = ""  # why the keys of every HSM were not seen
         self._obstacle = ""  # why the HSMs were not read one by one
 
-    def risks(self) -> RemovalRisks:
+    def preview(self) -> tuple[RemovalRisks, CoverageReport]:
+        """Return the risks that AWS and earlier checks show, without asking a client host."""
+        report = self._service.use(EvidenceChecks).check(self._cluster, frozenset({EvidenceLevel.CONTROL}))
+        problems = (problem for problem in self._uneven_problems(report, ()) if not problem.finding.is_new)
+        at_risk = [problem for problem in problems if not self._is_safe(problem, report)]
+        now = self._service.clock.now()
+        owners = unlisted_owners(report.evidence, self.observations(report), now) or ()
+        risks = replace(self._describe(at_risk, report, now), basis="checked before the deletion")
+        return replace(risks, unlisted_owners=owners, rests_on_counts=bool(owners) or not self._lists_keys), report
+
+    def run(self) -> tuple[RemovalRisks, CoverageReport]:
         """Search until nothing is at risk, or waiting cannot help.
 
         Each round runs a sync check and takes the uneven keys and users from it. One that is seen on an HSM that
@@ -153,10 +252,6 @@ class _LastCopySearch:
 
         The search pauses and repeats only while AWS may still be copying every key at risk. It ends at the shortest
         wait that `allowed_pauses` grants any of them, or when a check could not see all keys.
-
-        If there are unlisted owners, an HSM to be removed that has missed a key is a risk too, because it may also have
-        a key of theirs that the others lack. `owners_to_list`, the users whose passwords could settle the question, are
-        then all unlisted owners. Otherwise they are those whose listing could locate a key at risk.
         """
         began = self._service.clock.now()
         first_round_by_key: dict[str, int] = {}  # by key reference, after how many pauses
@@ -190,9 +285,13 @@ class _LastCopySearch:
                 break
             PROGRESS.debug("waiting for AWS to copy %s", pluralize(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
+        return self._describe(at_risk, report, began), report
+
+    def _describe(self, at_risk: Sequence[OpenProblem], report: CoverageReport, began: datetime) -> RemovalRisks:
+        """Return the risks of these problems, and those of the keys that nobody has listed."""
         copies = list(copies_at_risk(at_risk, report, self._leaving, began))
         # None if every key was listed; empty if not even the names of the unlisted owners are known.
-        owners = unlisted_owners(report.evidence, self._observations(report), self._service.clock.now())
+        owners = unlisted_owners(report.evidence, self.observations(report), self._service.clock.now())
         owners_to_list = owners_worth_listing(at_risk, report.evidence, self._obstacle)
         if owners is not None:
             copies = [*unlisted_copies(self._open_problems(report), report, self._leaving, owners), *copies]
@@ -219,19 +318,14 @@ class _LastCopySearch:
         was meant to list keys; otherwise its failures are only logged.
         """
         cluster = self._cluster
-        levels = {EvidenceLevel.CONTROL}
-        if self._service.connection.host_names(cluster):
-            levels.add(EvidenceLevel.HOST)
-        if self._lists_keys:
-            levels.add(EvidenceLevel.LOGIN)
         deadline = end_of_limit(self._service.clock)
         try:
-            report = self._service.use(EvidenceChecks).check(cluster, frozenset(levels), deadline=deadline)
+            report = self._service.use(EvidenceChecks).check(cluster, self._service.levels(cluster), deadline=deadline)
         except HsmctlError as error:
             failures = {EvidenceLevel.HOST: str(error)}
             report = judge(ClusterEvidence(cluster_id=cluster.cluster_id, active=(), failures=failures))
         if self._lists_keys:
-            self._failure = why_incomplete(report)
+            self._failure = why_incomplete(report, self._failed_count)
         elif report.evidence.failures:
             _logger.warning("could not check fully for a last copy: %s", "; ".join(report.evidence.failures.values()))
         return report
@@ -247,12 +341,12 @@ class _LastCopySearch:
 
     def _open_problems(self, report: CoverageReport) -> Sequence[OpenProblem]:
         """Return the cluster's open problems, without locations of users that may rest on outdated counts."""
-        observations = self._observations(report)
+        observations = self.observations(report)
         return without_outdated_holders(
             open_problems(observations, self._cluster, self._service.clock.now()), observations
         )
 
-    def _observations(self, report: CoverageReport) -> Sequence[Observation]:
+    def observations(self, report: CoverageReport) -> Sequence[Observation]:
         """Return the cluster's observations, including that of this report even if it could not be stored."""
         history = self._service.connection.history
         now = self._service.clock.now()
@@ -270,6 +364,8 @@ class _LastCopySearch:
         topics = {problem.finding.subject.topic for problem in problems}
         checks = self._service.use(ReplicaCliChecks)
         self._obstacle = self._failure
+        if self._failed_count and evidence.unhealthy and not evidence.reaches_all:
+            self._obstacle = "an ACTIVE HSM does not answer"
         if not self._lists_keys:
             self._obstacle = "that needs a client host and a stored password, or " + Command(
                 "sync check", cluster=SAME_CLUSTER, options={"--via": "each-hsm"}
@@ -278,9 +374,17 @@ class _LastCopySearch:
             if Topic.USERS in topics and evidence.users is not None:
                 self._users_by_hsm = checks.users(self._cluster, seconds=seconds_left())
             if Topic.KEYS in topics and not self._obstacle:
-                self._service.use(SyncChecks).read_each_hsm(self._cluster, seconds=seconds_left())
+                self._read_keys_of_each_hsm()
         except HsmctlError as error:
             self._obstacle = join_text(": ", (str(error), error.hint))
+
+    def _read_keys_of_each_hsm(self) -> None:
+        """Read once more if the applications of a busy cluster have spoiled the first reading."""
+        checks = self._service.use(SyncChecks)
+        try:
+            checks.read_each_hsm(self._cluster, seconds=seconds_left())
+        except ReadingsContradict:
+            checks.read_each_hsm(self._cluster, seconds=seconds_left())
 
     def _is_safe(self, problem: OpenProblem, report: CoverageReport) -> bool:
         """Return whether the key or user of this problem is known to be on an HSM that remains."""

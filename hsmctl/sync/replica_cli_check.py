@@ -71,6 +71,10 @@ _TRY_AGAIN = "keys may have changed meanwhile; try again"
 _USE_LOGIN = "if this happens again, this client cannot read HSMs individually; use --via login"
 
 
+class ReadingsContradict(Unreachable):
+    """The listings of the HSMs and of the cluster do not fit, as when a key came and went between them."""
+
+
 class ReplicaCliChecks(Service):
     """Lists the keys of each HSM of a cluster through cloudhsm-cli, and compares them."""
 
@@ -161,7 +165,7 @@ class ReplicaCliChecks(Service):
                     cluster_listing, later_listing, listings, second_listings
                 )
                 if why := find_contradiction(cluster_listing, listings):
-                    raise Unreachable("the readings contradict each other", why, _TRY_AGAIN)
+                    raise ReadingsContradict("the readings contradict each other", why, _TRY_AGAIN)
                 report = compare_listings()
         clusters_now = self.plane.clusters([cluster.cluster_id])
         if {hsm.hsm_id for current in clusters_now for hsm in current.active_hsms} != set(addresses):

@@ -25,12 +25,16 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_format import pluralize
+from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import Cell, PastCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
+from hsmctl.sync.rules.situation import EVIDENCE_SAVED
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
@@ -73,6 +77,14 @@ def _describe_keys(report: Report | CoverageReport, differing: int) -> str:
     if not differing and report.verdict is SyncVerdict.INCOMPLETE:
         return "the check was incomplete"
     return pluralize(differing, "differing key")
+
+
+def note_written(connection: Connection, facts: EvidenceFacts, path: Path) -> None:
+    """Remember the file on this machine, so that writing it is not advised again."""
+    for cluster in facts.clusters:
+        scope = Scope(hsms=tuple(hsm.hsm_id for hsm in cluster.hsms))
+        note = Observation(at=facts.at, scope=scope, details={EVIDENCE_SAVED: str(path.absolute())}, is_private=True)
+        remember(connection.history, cluster.cluster_id, Memory(), [note])
 
 
 def write(file: Path, report: Report | CoverageReport, facts: EvidenceFacts, *, with_names: bool) -> EvidenceFile:

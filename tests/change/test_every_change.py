@@ -40,7 +40,7 @@ NOT_NEEDED = {
     ),
     r"^hsm remove .*\| AwsNetwork.read\(Vpcs id\).*silently.*✓ 8 safety": "the path is proved open without it",
     r"^hsm remove .*\(NetworkInterfaces id\) #1: .*silently.*_fulfil": "it is started early; a removal reads it again",
-    r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*_await_counts": "it then waits for the count of every HSM",
+    r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*await_counts": "it then waits for the count of every HSM",
     r"^client add .*silently.*mtls_policy._read": "a new host often cannot read it; the last step tests its connection",
     r"\| bucket\.get\(locks/summary-.*silently.*shared_summary\.share": "the journal's shared summary is only a cache",
     r"^mtls deregister .*silently.*_read_and_note_anchors < mtls._deregister": "it only tells status of the change",
@@ -75,9 +75,9 @@ OPENING_READS = (
 STEPS_WITHOUT_SCENE = {
     *("check-ca", "check-restored-ca", "export-csr", "set-up-other-client", "copy-lab-keys", "check-password"),
     *("install-key-packages", "edit-client-addresses", "make-quorum-key", "check-kms-key", "move-key-store"),
-    *("request-certificate", "store-certificate"),
+    *("request-certificate", "store-certificate", "hold-for-repair", "wait-key-copy"),
 }
-"""They need a real host, CA or cluster that was restored; a new kind of step gets a scene instead."""
+"""They need a real host, CA, restored cluster, or HSMs with their own keys; any other new step gets a scene."""
 OTHER_READERS = (
     # They read a file, in a test of their own.
     "hsmctl/app/team.py",

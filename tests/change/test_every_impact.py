@@ -21,6 +21,7 @@ from hsmctl.change.rules.plan import Effect
 DELETIONS = r"(delete_hsm|delete_cluster|AwsBackups\.delete|objects\.destroy|schedule_key_deletion|change_type)$"
 LET_BACKUPS_EXPIRE = ("backup release", "cluster modify --retention")
 NEED_NO_HOLD = {
+    r"^hsm replace .*--repair": "a failed HSM gets its replacement; test_hsm_repair.py shows the deletion refused",
     r"^(backup drill|recovery clean)": "it deletes a temporary cluster, and its steps read the hold of that",
     r"^(sync canary|key bench)": "it deletes only the key that it has just made",
     r"\[real(_with_kms)?\]": "the token belongs to no cluster",

@@ -20,7 +20,7 @@ from support.world import CLUSTER, HSMS, World, aes, lab_context
 
 from hsmctl.app import completion_names
 from hsmctl.app.commands.completion import VARIABLE
-from hsmctl.app.plans import playbook_of, with_guards, with_warnings
+from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import root
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Context
@@ -37,6 +37,7 @@ def offered(world: World, line: str, folder: Path, context: Context | None = Non
     session = Session(
         playbook=playbook_of,
         with_warnings=with_warnings,
+        plan_repair=plan_repair,
         with_guards=with_guards,
         complete=completion_names.complete_names,
         out=out,

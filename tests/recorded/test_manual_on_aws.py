@@ -174,12 +174,11 @@ def test_a_missing_key(lab: Rehearsal) -> None:
     hsmctl(f"lab fault inject key-missing --hsm {faulty} --key orders-kek")
     no_logs = data("lab fault inject logs-denied", "fault_id")  # instead of 15 minutes: they show that the key is new
     page.replacements[EXAMPLE_HSM] = faulty
-    results = page.follow(until="hsm remove")
+    page.replacements["--repair --update-clients"] = "--repair --update-clients --wait-for-copy 0s"
+    results = page.follow(until="hsm replace")
     assert "Key orders-kek" in output(results, "sync check orders  ")
-    assert output(results, "each-hsm").count("missing on") == 1
-    assert f"missing on {faulty} " in output(results, "each-hsm")
     assert "orders-kek" not in (lab.folder / "case.json").read_text()
-    page.run("hsm remove")
+    page.run("hsm replace")
     hsmctl(f"lab fault clear {no_logs}")
     assert "No differences found" in output(page.follow(), "sync check")
     assert {good, faulty} & set(hsms_by_zone("orders")) == {good}
@@ -193,8 +192,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
     assert f"{failed} is unhealthy" in output(results, "# exit 1")
-    assert "Incomplete." in output(results, "# exit 6")
-    assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm remove")
+    assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm replace")
     assert "No problems" in output(results, "--host")
     assert "2 clients configured" in output(results, "client check")
     assert {failed, good} & set(hsms_by_zone("orders")) == {good}

@@ -82,7 +82,7 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
     made = lacking_a_key()
     async with staged(made.hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
         await stage.press("c", "s")
-        await stage.sees("is missing, probably on", "○ 8  Check the cluster")
+        await stage.sees("is missing, probably on", "○ 7  Check the cluster")
         await stage.sees_line("● 1  Block deletions", " f ")
         place = stage.text.index("1  Block deletions")
         await stage.pilot.press("f")
@@ -95,12 +95,12 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
         assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"
         made.consoles.cluster.keys, made.estate.keys = world().consoles.cluster.keys, {hsm: [5.0] for hsm in HSMS}
         await stage.press("f")
-        await stage.sees("PASSED", "● 6  Release the hold")
+        await stage.sees("PASSED", "● 8  Release the hold")
         assert stage.text.index("1  Block deletions") == place
         made.clock.sleep(120)
         stage.app.session.arming.arm()
         await stage.enter("release copied")
-        await stage.sees("✓ 6  Release the hold", "– 7  Remove", "Repaired key-0 in 2 min: the sync check passed.")
+        await stage.sees("✓ 7  Check the cluster", "– 6  Remove", "Repaired key-0 in 2 min: the sync check passed.")
         assert stage.text.index("1  Block deletions") == place
         await stage.press("1", "4")
         await stage.misses("Repaired")

@@ -11,7 +11,7 @@ from hsmctl.screens.first_start import FirstStartApp
 from support.screens.stage import Stage
 from support.world import World
 
-from hsmctl.app.plans import playbook_of, with_guards, with_warnings
+from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.aws.errors import IamDenial
 from hsmctl.base.aws_profiles import describe_profiles
 from hsmctl.base.settings import Flags
@@ -46,6 +46,7 @@ async def _started(home: Path, world: World) -> AsyncIterator[Stage]:
         environ=environ,
         playbook=playbook_of,
         with_warnings=with_warnings,
+        plan_repair=plan_repair,
         with_guards=with_guards,
         connect=lambda settings, _: world.hsmctl(settings.context, folder=settings.state_folder),
     )

@@ -74,7 +74,7 @@ async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():
     FAULTS["key-missing"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.press("c")
-        await stage.sees("Step 1 of 8")
+        await stage.sees("Step 1 of 7")
         await stage.press("left", "left")
         assert stage.app.screen.hsm_id == HSMS[0]
         await stage.pilot.press("f")

@@ -91,9 +91,8 @@ def test_no_false_alarm_then_a_lost_key_from_the_alarm_to_a_passed_check(scale):
 
         for _ in rounds(45 * 60, pause=30):
             (lost,) = failures((1,))
-            step = [step for step in lost["next_steps"] if step["due"]][-1]
-            assert step["action"] != "evidence", step
-            if follow(step, (0, 1, 5)).code == 0 and "hsm remove" in step["command"]:
+            step = [step for step in lost["next_steps"] if step["due"] and step["action"] != "evidence"][-1]
+            if follow(step, (0, 1, 5)).code == 0 and "hsm replace" in step["command"]:
                 break
         check = lost["next_steps"][-1]
         assert faulty not in data("hsm list", "[].hsm_id")

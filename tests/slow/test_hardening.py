@@ -164,8 +164,9 @@ def repair_a_missing_key(lab: Rehearsal) -> None:
     no_logs = data("lab fault inject logs-denied", "fault_id")  # instead of 15 minutes: they show that the key is new
     page = procedure(lab, "sync", "If a key is missing")
     page.replacements[EXAMPLE_HSM] = faulty_id
-    page.follow(until="hsm remove")
-    page.run("hsm remove")
+    page.replacements["--repair --update-clients"] = "--repair --update-clients --wait-for-copy 0s"
+    page.follow(until="hsm replace")
+    page.run("hsm replace")
     hsmctl(f"lab fault clear {no_logs}")
     page.follow()
 

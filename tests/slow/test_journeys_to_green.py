@@ -23,7 +23,7 @@ _WINDOW = re.compile(r"esc (cancel|close)")
 def test_the_demo_goes_from_red_to_green():
     with real_terminal() as terminal:
         _start_lab(terminal)
-        terminal.sees("NOT IN SYNC", "db-kek-000", "f +Block deletions", seconds=300)
+        terminal.sees("NOT IN SYNC", "db-kek-000", "f +(Replace hsm|Find the faulty)", seconds=300)
         files, before = _lab(terminal)
         (faulty,) = (node["hsm_id"] for node in before["nodes"] if node["faults"])
         assert not _missing_key(files, faulty)
@@ -36,7 +36,7 @@ def test_the_demo_goes_from_red_to_green():
         screens = _follow(terminal, until="✓ no problems")
 
         terminal.sees("Repaired db-kek-000 in ")
-        assert [sign for sign, _, _ in _ROW.findall(terminal.text)] == ["✓"] * 8
+        assert [sign for sign, _, _ in _ROW.findall(terminal.text)] == ["✓"] * 7
         _assert_one_calm_list(screens)
         _, after = _lab(terminal)
         assert not any(node["faults"] for node in after["nodes"])
@@ -69,11 +69,11 @@ def test_a_missing_key_is_repaired_beside_a_key_store(monkeypatch):
             "lab", "fault", "inject", "key-missing", "--hsm", faulty, "--key", "db-kek-000", "--seconds", "1200"
         )
         terminal.open("ui")
-        terminal.sees("NOT IN SYNC", "db-kek-000", "f +Block deletions", seconds=300)
+        terminal.sees("NOT IN SYNC", "db-kek-000", "f +(Replace hsm|Find the faulty)", seconds=300)
 
         screens = _follow(terminal, until="✓ no problems")
 
-        assert any("counts no extra key of kmsuser" in screen for screen in screens)
+        assert any("The keys of KMS can only be counted" in screen for screen in screens)
         _, after = _lab(terminal)
         assert len({node["hsm_id"] for node in after["nodes"]} - {faulty}) == len(after["nodes"]) == 3
         assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == b"an invoice"
@@ -113,7 +113,7 @@ def _assert_one_calm_list(screens):
     assert len({tuple((place, number, word) for place, _, number, word in rows) for rows in lists}) == 1
     ticks = [{number for _, sign, number, _ in rows if sign == "✓"} for rows in lists]
     assert all(before <= after for before, after in pairwise(ticks))
-    assert {"1", "2", "3", "4", "5", "6"} <= ticks[-1]
+    assert {"1", "2", "3", "4"} <= ticks[-1]
     assert any("● running" in screen for screen in screens)
 
 

@@ -14,7 +14,7 @@ def lab():
 
 @pytest.mark.parametrize(
     ("fault", "side", "repair"),
-    [("key-missing", -1, "hsm remove"), ("node-down", -1, "hsm remove"), ("net-group", 0, "client add app1")],
+    [("key-missing", -1, "--repair"), ("node-down", -1, "--repair"), ("net-group", 0, "client add app1")],
 )
 def test_the_advice_repairs_a_fault(lab, fault, side, repair):
     follower = follow_incident(lab, [fault], side)

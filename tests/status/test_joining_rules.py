@@ -110,7 +110,7 @@ def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
     first, second, third = three_hsms().hsms
     degraded = replace(first, state=HsmState.DEGRADED, message="fan")
     neighbour = replace(third, zone=first.zone)
-    add = f"hsmctl hsm add {CLUSTER} --zone {first.zone} --allow-degraded 'replacing {first.hsm_id}'"
+    add = f"hsmctl hsm replace {first.hsm_id} --repair --cluster {CLUSTER}"
     for others in ((), (second,), (neighbour,), (second, third), (second, replace(third, zone=second.zone))):
         assert advice(cluster=replace(three_hsms(), hsms=(degraded, *others))) == {add}
     unhealthy = Ok({first.hsm_id: [Sample(NOW, 1)]})

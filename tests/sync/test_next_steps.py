@@ -132,7 +132,7 @@ def test_beside_an_unlisted_user_no_removal_is_advised(password_command, step):
 
 @pytest.mark.parametrize(
     ("owners", "lacking", "verb"),
-    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm remove"), (["bob"], GOOD, "hsm remove")],
+    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm replace"), (["bob"], GOOD, "hsm replace")],
 )
 def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
     holders = tuple(hsm for hsm in (GOOD, FAULTY, NEW) if hsm is not lacking)
@@ -144,7 +144,7 @@ def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
 @pytest.mark.parametrize(
     ("owner", "count", "advice"),
     [
-        ("kmsuser", 39, "--allow-last-copy 'it counts no extra key of kmsuser'"),
+        ("kmsuser", 39, "--repair"),
         ("kmsuser", 40, "sync evidence"),
         ("kmsuser", 38, "sync evidence"),
         ("kmsuser", None, "sync evidence"),
@@ -194,8 +194,8 @@ def due_beside_key_store(extra_keys, purchase=BOUGHT):
 @pytest.mark.parametrize(
     ("extra_keys", "advice"),
     [
-        ([0] * 30, "--allow-last-copy 'it counts no extra key of kmsuser'"),
-        ([0, 3, -2, 1, -3] * 6, "--allow-last-copy REASON"),
+        ([0] * 30, "--allow-last-copy REASON"),
+        ([0, 3, -2, 1, -3] * 6, "The changing counts can hide"),
         ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
         ([], "no recent key counts"),
     ],
@@ -239,16 +239,16 @@ def test_the_repair_of_a_missing_key_is_one_problem_with_the_same_rows_to_the_en
     shown = missing(holders=(GOOD, NEW), read=True)
     joining = replace(NEW, state=HsmState.CREATE_IN_PROGRESS)
     leaving = replace(FAULTY, state=HsmState.DELETE_IN_PROGRESS)
-    assert rows(missing(minutes=14), hold=None, held_at=None) == "●-✓-----"
-    assert rows(missing(minutes=14)) == "✓●✓-----"
-    assert rows(missing(holders=())) == "✓✓●-----"
-    assert rows(missing()) == "✓✓✓●----"
-    assert rows(missing(), hsms=(GOOD, FAULTY, joining)) == "✓✓✓»----"
-    assert rows(missing(), hsms=three) == "✓✓✓✓●---"
-    assert rows(shown, hsms=three) == "✓✓✓✓✓●--"
-    assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓✓●-"
-    assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓✓»-"
-    assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓✓●"
+    assert rows(missing(minutes=14), hold=None, held_at=None) == "●-✓----"
+    assert rows(missing(minutes=14)) == "✓●✓----"
+    assert rows(missing(holders=())) == "✓✓●----"
+    assert rows(missing()) == "✓✓✓●---"
+    assert rows(missing(), hsms=(GOOD, FAULTY, joining)) == "✓✓✓»---"
+    assert rows(missing(), hsms=three) == "✓✓✓✓●--"
+    assert rows(shown, hsms=three) == "✓✓✓✓✓●-"
+    assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓●-"
+    assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓»-"
+    assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓●"
 
 
 def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
@@ -256,7 +256,7 @@ def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
     (problem,) = open_problems([missing()], cluster, NOW)
     unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
     (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
-    assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●---"
+    assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●--"
 
 
 @pytest.mark.parametrize(
@@ -279,7 +279,7 @@ def test_the_sentence_keeps_the_suspect_unless_it_is_gone_or_has_the_key(hsms, h
 
 def test_a_step_that_was_left_out_has_no_tick():
     shown = missing(holders=(GOOD, NEW), minutes=5, read=True)
-    assert rows(shown, hsms=(GOOD, FAULTY, NEW), hold=None, held_at=None) == "--✓✓✓-●-"
+    assert rows(shown, hsms=(GOOD, FAULTY, NEW), hold=None, held_at=None) == "--✓✓✓●-"
     assert rows(hsms=(GOOD, FAILED, NEW), hold=None) == "-●-"
 
 
@@ -461,25 +461,27 @@ def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outda
 
 def test_a_failed_hsm_is_replaced_checked_and_removed():
     three = (GOOD, FAILED, NEW)
-    assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm add"}
+    assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm replace"}
+    assert due(hsms=three, hold=None, has_client_hosts=True) == {"hsm replace"}
     assert due(hsms=three, hold=None) == {"sync check"}
-    assert due(CHECKED, hsms=three, hold=None) == {"hsm remove"}
-    assert due(CHECKED, missing(), hsms=three) == {"sync hold release"}
-    assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm remove"}
+    assert due(CHECKED, hsms=three, hold=None) == {"hsm replace"}
+    assert due(CHECKED, missing(), hsms=three) == {"hsm replace"}
+    assert due(CHECKED, missing(), hsms=three, for_keys=False) == {"sync hold release"}
+    assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm replace"}
+
+
+@pytest.mark.parametrize(
+    ("situation", "verb"),
+    [({}, "hsm replace"), ({"has_stored_password": False}, "hsm add"), ({"for_keys": False}, "hsm add")],
+)
+def test_the_single_steps_stay_where_a_repair_would_be_refused(situation, verb):
+    assert due(missing(), has_client_hosts=True, **situation) == {verb, "sync evidence"}
 
 
 def test_the_only_hsm_is_removed_after_its_replacement():
     problems = judged(CHECKED, hsms=(FAILED, NEW), hold=None, bought=(BOUGHT,))
     commands = [step.command for problem in problems for step in problem.remedy.steps if step.due and step.command]
-    assert "hsm remove" in [command.verb for command in commands]
-
-
-@pytest.mark.parametrize(("hsms", "is_waived"), [((FAULTY, NEW), True), ((GOOD, FAULTY, NEW), False)])
-def test_a_removal_waives_the_size_only_if_the_cluster_had_one_hsm(hsms, is_waived):
-    actions = EarlierActions(purchases=(BOUGHT,))
-    situation = Situation(cluster=replace(three_hsms(), hsms=hsms), now=NOW, actions=actions, unhealthy={FAULTY.hsm_id})
-    *_, removal, _ = failed_hsm_steps(FAULTY, situation)
-    assert ("--allow-outage" in removal.command) is is_waived
+    assert "hsm replace" in [command.verb for command in commands]
 
 
 def replacing(counts, key=LISTED, via="login"):

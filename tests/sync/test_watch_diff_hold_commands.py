@@ -135,6 +135,7 @@ def test_a_hold_is_set_listed_and_released_with_reasons_and_journaled(tmp_path: 
     assert put.out.splitlines() == [
         f"▲ {CLUSTER} is on hold. Deletions are blocked until you release the hold:",
         f"  hsmctl sync hold release {CLUSTER} --reason TEXT",
+        f"next: hsmctl sync check {CLUSTER}",
     ]
     assert "sole copy" in hsmctl(world, *hold, "list", folder=tmp_path).out
 

@@ -13,6 +13,9 @@ from datetime import timedelta
 
 from hsmctl.change.rules.plan import Plan, Step
 
+ENDED_EARLY = "outcome"
+"""The name of a step's result that makes the later steps needless. Its value says why, in place of the plan's title."""
+
 
 @dataclass(frozen=True, slots=True)
 class OperationStarted:

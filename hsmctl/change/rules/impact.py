@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Flag, auto
 
 from hsmctl.base.command import Command
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 
@@ -41,6 +43,16 @@ THROUGH_HOST = Impact.THROUGH_CLI | Impact.THROUGH_LIBRARY
 AFFECTS_OTHERS = Impact.REPLACES | Impact.REMOVES_ACCESS
 
 
+@dataclass(frozen=True, kw_only=True)
+class HoldTerms(Inputs):
+    """The inputs by which a step that deletes narrows its guard of the hold."""
+
+    own_hold: str | None = None
+    """The `identity` of the one hold that the step passes."""
+    stops_only_step: str | None = None
+    """Set if the steps before it are too urgent to be refused for a hold."""
+
+
 def finish_by_repeating(_: Step, __: Plan) -> str:
     """Return the advice for a change that the same command brings to an HSM which has missed it."""
     return REPEAT
@@ -68,7 +80,8 @@ def guards_of(step: Step, impact: Impact, plan: Plan, *, can_finish_later: bool)
     guards = []
     if Impact.DELETES in impact:
         what = "the cluster is not on hold"
-        guards.append(Precondition(key=SafetyCheck.HOLD, what=what, holds=False, inputs={"cluster_id": cluster_id}))
+        inputs = {"cluster_id": cluster_id, **HoldTerms.of(step.inputs).stored()}
+        guards.append(Precondition(key=SafetyCheck.HOLD, what=what, holds=False, inputs=inputs))
     if impact & THROUGH_HOST:
         inputs = {"cluster_id": cluster_id, "host": step.inputs.get("host", "")}
         if Impact.THROUGH_LIBRARY in impact:

@@ -39,6 +39,8 @@ class SafetyCheck(StrEnum):
     """The remaining HSMs hold at least as many token keys as those to be removed."""
     LAST_COPY = "last-copy"
     """No key or user is known to be only on the HSMs to be removed."""
+    FAULTY = "faulty"
+    """The HSM that a repair replaces has failed, or certainly lacks a key."""
     REACH = "reach"
     """No client is known to need the HSMs to be removed in order to reach the cluster."""
     SIZE = "size"

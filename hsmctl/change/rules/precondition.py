@@ -136,6 +136,19 @@ class Precondition:
         reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
         return replace(self, inputs={**self.inputs, **reasons})
 
+    def postponed(self, consequence: str) -> Precondition:
+        """Return a check of a later step, so that a failure does not refuse the steps before it.
+
+        Its reader decides when that step is due. `consequence` says what a failure means then.
+        """
+        if self.met:
+            return self
+        why = f"for now, {self.refusal}: " + self.why
+        if self.limit:
+            why += f". {self.limit}"
+        what = f"{consequence} unless this changes"
+        return replace(self, what=what, holds=True, unknown=True, why=why, inputs={**self.inputs, LIMIT: ""})
+
     def waived_by(self, reason: str) -> Precondition:
         """Return the precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""
         if self.holds or not self.waiver:

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 
 import click
 
@@ -18,6 +19,7 @@ from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cli.change import ChangeOptions, changes, override_options, run_change, updates_clients, wait_with_progress
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
+from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View
 from hsmctl.cluster.clusters import Clusters
@@ -125,7 +127,7 @@ def remove_hsms(
 ) -> int:
     """Delete HSMs, given by id or IP address, after safety checks.
 
-    To swap a faulty HSM for a new one use `hsm replace`.
+    To swap a faulty HSM for a new one use `hsm replace --repair`.
     """
 
     def plan() -> Plan:
@@ -139,10 +141,18 @@ def remove_hsms(
 @verb(
     "replace",
     "hsmctl hsm replace hsm-aaaaaaaaaaa --update-clients --confirm 3d4e5f",
+    "hsmctl hsm replace hsm-aaaaaaaaaaa --repair --update-clients",
     "hsmctl hsm replace hsm-aaaaaaaaaaa --keep-ip --dry-run",
 )
 @click.argument("hsm", type=Completed("hsm"))
 @click.option("--cluster", type=CLUSTER_NAME, metavar="ID", help="Cluster id or name. Default: the HSM's cluster.")
+@click.option("--repair", is_flag=True, help="Replace an HSM that has failed or lacks keys.")
+@click.option(
+    "--wait-for-copy",
+    cls=Rare,
+    type=Seconds(),
+    help="Time for AWS to copy a missing key before a repair. Default: the rest of 15 minutes.",
+)
 @click.option(
     "--keep-ip",
     cls=Rare,
@@ -160,17 +170,30 @@ def remove_hsms(
 @changes
 @updates_clients
 def replace_hsm(
-    session: Session, hsm: str, cluster: str | None, waivers: Waivers, options: ChangeOptions, *, keep_ip: bool
+    session: Session,
+    hsm: str,
+    cluster: str | None,
+    wait_for_copy: float | None,
+    waivers: Waivers,
+    options: ChangeOptions,
+    *,
+    repair: bool,
+    keep_ip: bool,
 ) -> int:
-    """Replace an HSM. The old one is deleted when the new one holds the same number of keys."""
+    """Replace an HSM. The old one is deleted when the new one holds the same number of keys.
+
+    With --repair it is deleted when the others have every key. If a repair stops, repeat the command.
+    """
+    if repair and keep_ip:
+        raise UsageError("hsm replace", "a repair adds the new HSM before it deletes the old", "leave out --keep-ip")
+    if wait_for_copy is not None and not repair:
+        raise UsageError("hsm replace", "--wait-for-copy is only for a repair", "add --repair")
 
     def plan() -> Plan:
-        """Plan the replacement, and advise --allow-unequal if nothing else can help.
-
-        That is the case if the plan is refused only because keys could not be counted or listed, and the old HSM has
-        failed. The advised command keeps the other options that the operator typed (`repeats`).
-        """
         selected = session.connection.account.cluster_of_hsm(hsm, cluster)
+        if repair:
+            wait = None if wait_for_copy is None else timedelta(seconds=wait_for_copy)
+            return session.plan_repair(session.connection, selected, hsm, waivers, wait)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
         replacement = session.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
@@ -178,13 +201,9 @@ def replace_hsm(
         safety_checks = session.connection.use(SafetyChecks)
         if not _is_refused_only_for_unknown_keys(replacement) or not safety_checks.has_failed(selected, old_hsm):
             return replacement
-        # The HSM is DEGRADED or unhealthy, so its keys will never be counted: advise the waiver instead of waiting.
-        waiver = {_ALLOW_UNEQUAL: "it has failed"}
-        again = Command("hsm replace", old_hsm.hsm_id, cluster=selected.cluster_id, options=waiver, repeats=True)
-        says = (
-            f"{old_hsm.hsm_id} has failed, so its keys can be neither counted nor listed. "
-            "To replace it and accept the loss of any key that only it had"
-        )
+        repairing = {"--repair": True, "--keep-ip": False}
+        again = Command("hsm replace", old_hsm.hsm_id, cluster=selected.cluster_id, options=repairing, repeats=True)
+        says = f"{old_hsm.hsm_id} has failed, so its keys can be neither counted nor listed. To replace it"
         return _with_one_fix(replacement, Fix(command=again, says=says))
 
     return run_change(session, options, plan, reads_ahead=True)

@@ -19,6 +19,9 @@ from hsmctl.connection import Service
 NAMESPACE = "AWS/CloudHSM"
 _MINUTE = 60
 _DAY = 86_400
+LONGEST_RETENTION = timedelta(days=455)
+_RETENTION_BY_PERIOD = {_MINUTE: timedelta(days=15), 5 * _MINUTE: timedelta(days=63)}
+"""How long CloudWatch keeps values of these periods, before it merges them into those of an hour."""
 _MAX_QUERIES = 500
 """The maximum number of queries in one GetMetricData request."""
 
@@ -40,19 +43,27 @@ class AwsMetrics(Service):
         batches = (
             dict(islice(hsms.items(), start, start + _MAX_QUERIES)) for start in range(0, len(hsms), _MAX_QUERIES)
         )
-        return {hsm_id: values for batch in batches for hsm_id, values in self._read(batch, metric, span).items()}
-
-    def _read(self, hsms: Mapping[str, str], metric: str, span: timedelta) -> Samples:
-        """Read a metric of at most `_MAX_QUERIES` HSMs, with one query for each."""
-        hsm_ids_by_query = {f"m{index}": hsm_id for index, hsm_id in enumerate(hsms)}
         now = self.clock.now()
         period = _DAY if span.total_seconds() > _DAY else _MINUTE
+        answers = (self._read(batch, metric, now - span, now, period) for batch in batches)
+        return {hsm_id: values for answer in answers for hsm_id, values in answer.items()}
+
+    def samples_of_day(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, day: datetime) -> Samples:
+        """Return the finest values that are left of the 24 hours from `day`, and of an hour before and after."""
+        start = day - timedelta(hours=1)
+        age = self.clock.now() - start
+        period = next((period for period, kept in _RETENTION_BY_PERIOD.items() if age < kept), 60 * _MINUTE)
+        return self._read(dict.fromkeys(hsm_ids, cluster_id), metric, start, day + timedelta(hours=25), period)
+
+    def _read(self, hsms: Mapping[str, str], metric: str, start: datetime, end: datetime, period: int) -> Samples:
+        """Read a metric of at most `_MAX_QUERIES` HSMs, with one query for each."""
+        hsm_ids_by_query = {f"m{index}": hsm_id for index, hsm_id in enumerate(hsms)}
         request: dict[str, Any] = {
             "MetricDataQueries": [
                 _query(name, hsms[hsm], hsm, metric, period) for name, hsm in hsm_ids_by_query.items()
             ],
-            "StartTime": now - span,
-            "EndTime": now,
+            "StartTime": start,
+            "EndTime": end,
             "ScanBy": "TimestampAscending",
         }
         samples_by_hsm: dict[str, list[Sample]] = {}

@@ -141,7 +141,7 @@ def check_size(plan: Plan, results: StepResults) -> None:
     what = f"{plan.cluster_id} has {results[_SIZE]}"
     if _DEGRADED in results:
         degraded_ids = results[_DEGRADED].split()
-        replacement = Command("hsm replace", degraded_ids[0], cluster=plan.cluster_id)
+        replacement = Command("hsm replace", degraded_ids[0], cluster=plan.cluster_id, options={"--repair": True})
         fix = "wait until CloudHSM has replaced it, or run " + replacement
         raise Partial(what, f"AWS reports {', '.join(degraded_ids)} as DEGRADED", fix)
     fix = "scale it again; to see its HSMs: " + Command("hsm list", cluster=plan.cluster_id)

@@ -29,7 +29,11 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTo
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
-_COMMANDS_BY_ACTION: dict[str, str] = {ClusterAction.CREATE_HSM: "hsm add", ClusterAction.DELETE_HSM: "hsm remove"}
+_COMMANDS_BY_ACTION: dict[str, str] = {
+    ClusterAction.CREATE_HSM: "hsm add",
+    ClusterAction.DELETE_HSM: "hsm remove",
+    ClusterAction.FINISH_REPAIR: "hsm replace",
+}
 """The command that each action of a running plan stands for in the list of a repair's steps."""
 _TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 """The causes of pending problems that are expected while HSMs are added or removed."""

@@ -101,6 +101,8 @@ class Facts:
     """The names of the clients of all clusters in the context."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
+    has_stored_password: bool = True
+    """Whether the first of them can log in without a prompt."""
     retired_users: frozenset[str] = frozenset()
     """The users who are meant to stay locked, in lower case."""
     accepted_users: frozenset[str] = frozenset()
@@ -205,6 +207,7 @@ class Facts:
             price_per_hour=self.price_per_hour,
             password_command=self.password_command,
             checked_users=self.checked_users,
+            has_stored_password=self.has_stored_password,
             section=self.section,
         )
 

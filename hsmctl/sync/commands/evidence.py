@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain, count
 from pathlib import Path
 
 import click
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.marks import Mark
@@ -31,7 +33,7 @@ from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
 from hsmctl.sync.rules.result import EvidenceResult, SyncResult
 from hsmctl.sync.rules.verdict import SyncVerdict
-from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, write
+from hsmctl.sync.support_evidence import EVIDENCE_FILE, HISTORY, EvidenceFacts, note_written, write
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,14 +65,15 @@ class SyncEvidence:
     "--file",
     "file",
     metavar="FILE",
-    required=True,
     type=OutputPath(EVIDENCE_FILE),
-    help="File to write. It must not exist.",
+    help="File to write. It must not exist. Default: case.json, or a numbered one if that exists.",
 )
 @click.option("--with-names", is_flag=True, help="Include labels and ids of the keys.")
 @click.option("--via", type=click.Choice([*map(str, EvidenceLevel), LAB_NODE]), help="What to read, as in sync check.")
 @timeout_option()
-def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | None, *, with_names: bool) -> int:
+def evidence_sync(
+    session: Session, cluster: str | None, file: Path | None, via: str | None, *, with_names: bool
+) -> int:
     """Write a file for an AWS Support case: differing keys, cluster state and earlier checks.
 
     Keys are numbered and users are not named. The file contains no certificate, no key value and no account id.
@@ -93,7 +96,10 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
     else:
         cluster_ids = {reading.replica.cluster_id for reading in result.report.readings} | {cluster}
         clusters = [candidate for candidate in all_clusters if candidate.cluster_id in cluster_ids]
-    evidence_file = write(file, report, _collect_facts(session, clusters), with_names=with_names)
+    file = file or _unused_file()
+    facts = _collect_facts(session, clusters)
+    evidence_file = write(file, report, facts, with_names=with_names)
+    note_written(session.connection, facts, file)
     answer = SyncEvidence(
         file=str(file),
         sha256=evidence_file.sha256,
@@ -107,6 +113,11 @@ def evidence_sync(session: Session, cluster: str | None, file: Path, via: str | 
         warnings = tuple(f"the file is incomplete: {why}" for why in report.evidence.failures.values())
         answer = replace(answer, key_scope=report.evidence.key_scope)
     return session.show(EVIDENCE, answer, warnings=warnings)
+
+
+def _unused_file() -> Path:
+    names = chain(["case.json"], (f"case-{number}.json" for number in count(2)))
+    return next(Path(name) for name in names if not Path(name).exists())
 
 
 def _collect_facts(session: Session, clusters: Sequence[Cluster]) -> EvidenceFacts:
@@ -141,6 +152,8 @@ def _lines(written: SyncEvidence, _: Page) -> Iterator[str]:
     if written.key_scope:
         yield f"  {written.key_scope.line}"
     yield f"  SHA-256 {written.sha256}"
+    yield "Attach it to a case with AWS Support."
+    yield "next: " + Command("sync check", cluster=SAME_CLUSTER)
 
 
 EVIDENCE: View[SyncEvidence] = View(

@@ -104,6 +104,7 @@ SET: View[HoldRow] = View(
         f"{Mark.ATTENTION.glyph} {page.clusters.short(row.cluster)} is on hold. "
         "Deletions are blocked until you release the hold:",
         "  " + Command("sync hold release", cluster=row.cluster, options={"--reason": Blank("TEXT")}),
+        "next: " + Command("sync check", cluster=row.cluster),
     ],
     names=lambda row: [row.cluster],
 )
@@ -111,7 +112,8 @@ RELEASED: View[HoldRow] = View(
     schema="sync.hold.release@1",
     document=HoldRow,
     lines=lambda row, page: [
-        f"{Mark.REPORTED.glyph} {page.clusters.short(row.cluster)}: hold released (set by {row.set_by}: {row.reason})"
+        f"{Mark.REPORTED.glyph} {page.clusters.short(row.cluster)}: hold released (set by {row.set_by}: {row.reason})",
+        "next: " + Command("status", cluster=row.cluster),
     ],
     names=lambda row: [row.cluster],
 )

@@ -333,11 +333,22 @@ def unlisted_copies(
     samples = evidence.series.get(KEY_METRIC, {})
     counts = compare_unlisted(problems, samples, leaving, _remaining(evidence, leaving), evidence.at or NEVER)
     for hsm_id, surplus in counts.surplus.items():
-        says = f"{hsm_id} counts {pluralize(surplus, 'more key')} of {owner_names(owners)} than any HSM that remains"
-        yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=surplus)
+        yield surplus_risk(hsm_id, surplus, owners)
     for hsm_id in sorted(hsm_ids & {*leaving}):
-        says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
-        yield CopyAtRisk(hsm_id, says, is_unlisted=True)
+        yield missed_key_risk(hsm_id, owners)
+
+
+def surplus_risk(hsm_id: str, surplus: int, owners: Collection[str]) -> CopyAtRisk:
+    """Return the risk of an HSM that counts more unlisted keys than the others."""
+    of_owners = f" of {owner_names(owners)}" if owners else ""
+    says = f"{hsm_id} counts {pluralize(surplus, 'more key')}{of_owners} than any HSM that remains"
+    return CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=surplus)
+
+
+def missed_key_risk(hsm_id: str, owners: Collection[str]) -> CopyAtRisk:
+    """Return the risk of an HSM that was out of step while these users' keys are unknown."""
+    says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
+    return CopyAtRisk(hsm_id, says, is_unlisted=True)
 
 
 def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
@@ -345,13 +356,13 @@ def _even_keys(evidence: ClusterEvidence) -> KeyIndex:
     return KeyIndex(seen_key(key) for key in evidence.keys or () if key.coverage == FULL and not key.differing)
 
 
-def why_incomplete(report: CoverageReport) -> str:
+def why_incomplete(report: CoverageReport, failed_count: int = 0) -> str:
     """Return what kept a check from seeing the keys of every HSM; empty if nothing did.
 
-    The first of these reasons is returned: no keys were listed at all; a login failed; the listing of an existing user
-    failed; the client host does not reach every HSM; or a key could not be checked (`UNSEEN`), as when it was listed
-    without its coverage. A new key that is missing somewhere is `UNSEEN` too, but is no reason, because it was seen and
-    is judged as uneven.
+    A new key that is missing somewhere is `UNSEEN` too, but is no reason, because it was seen and is judged as uneven.
+
+    Args:
+        failed_count: How many HSMs the host may miss, because they have failed.
     """
     evidence = report.evidence
     if evidence.keys is None:
@@ -364,7 +375,7 @@ def why_incomplete(report: CoverageReport) -> str:
     for unlisted in evidence.unlisted:
         if unlisted.has_failed and unlisted.user in user_names:  # even one whose keys a sync check may only count
             return f"{unlisted.user}: {unlisted.why}"
-    if not evidence.reaches_all:
+    if evidence.was_cut_short or (evidence.connected or 0) < max(1, evidence.members - failed_count):
         return f"{evidence.host} is connected to {evidence.connected} of {evidence.members} HSMs"
     for finding in report.findings:
         if finding.kind is EvidenceKind.KEY and finding.severity is SyncSeverity.UNSEEN and finding.cause != MISSING:
@@ -440,6 +451,11 @@ def _stored_name(copy: CopyAtRisk) -> str:
     return f"user:{name}" if copy.is_user else name
 
 
+def support_advice(cluster_id: str) -> str:
+    """Return the advice to open a case."""
+    return "ask AWS Support: " + Command("sync evidence", cluster=cluster_id)
+
+
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     """Yield the alternatives that a refusal offers, the safest first and the waiver last.
 
@@ -447,7 +463,7 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     that `sync check` suggests. If only listed keys or users are at risk, and at least one is a key, ways to locate it
     follow: more passwords, a reading of each HSM, and AWS Support. No waiver is offered where the counts show a loss.
     """
-    support = "ask AWS Support: " + Command("sync evidence", cluster=cluster_id, options={"--out": "case.json"})
+    support = support_advice(cluster_id)
     if any(copy.surplus for copy in risks.copies):
         if risks.password_command:
             yield "let hsmctl list those keys: " + risks.password_command

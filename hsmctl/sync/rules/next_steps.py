@@ -4,25 +4,23 @@
 one is `due`; if several are due, the operator chooses. Nothing is stored as done: the steps are derived afresh from the
 `Situation`, which has the cluster, the journal and the stored results of earlier checks (`observations`).
 
-For example, hsm-a lacks a key. The advice is to set a hold, and to wait the 15 minutes (`SETTLED`) that a key may take
-to reach every HSM. Then the operator either asks AWS Support, or adds an HSM, verifies that it has the key, releases
-the hold and removes hsm-a.
+The advice for an HSM that has failed or lacks a key is `hsm replace --repair`. Where that is known to be refused, it is
+the single steps: hold, wait, add an HSM, verify it, release the hold, and remove the old HSM.
 
 A *faulty* HSM lacks a key, and a *failed* HSM is degraded or unhealthy. A *purchase* is an HSM that hsmctl has ordered.
 A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's
 keys, or from a *reading* of each HSM separately. The keys of users that were not listed (`unlisted_owners`) show only
 in the counts.
 
-The advice has three limits. It buys at most one new HSM for each faulty one. No command in it overrides the guard
-against losing the last copy of a key, except for the keys of KMS, which can never be listed, after their numbers were
-compared. Where that leaves no way forward, it ends with AWS Support.
+The advice has three limits. It buys at most one new HSM for each faulty one. It never supplies a reason for losing
+the last copy of a key. Where that leaves no way forward, it ends with AWS Support.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import Blank, Command, OptionValue, change_commands
@@ -46,17 +44,21 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     StepAction,
     SyncFinding,
     SyncSeverity,
+    format_deadline,
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
+from hsmctl.sync.rules.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.situation import Purchase, Situation
+from hsmctl.sync.rules.unlisted_counts import UnlistedCounts
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, owner_names
 
 Steps = tuple[NextStep, ...]
 
 _CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
 """The commands that an interrupted operation on the same cluster would block."""
+_REMOVALS = frozenset({"hsm remove", "hsm replace"})
 _LONGEST_CREATION = timedelta(hours=1)
 """The time after which an HSM that is still being created is a case for AWS Support."""
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
@@ -71,7 +73,7 @@ def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tu
     Each finding is advised alone at first. To save time after the first `MOST_DETAILED` (100) findings, keys that the
     same HSMs lack share one list of steps. Such a key has the cause MISSING, or LOST if those HSMs once had it.
 
-    Two corrections follow. If `hsm remove` is due anywhere, a finding that would advise a hold gets the steps of that
+    Two corrections follow. If a removal is due anywhere, a finding that would advise a hold gets the steps of that
     removal instead, because a new hold would block it. And if an interrupted operation blocks a due step, resuming that
     operation comes first.
     """
@@ -84,7 +86,7 @@ def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tu
         advised_findings.append(replace(finding, steps=steps_by_group[group]))
     # Between the release of a hold and the removal that it was released for, no new hold is advised.
     all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised_findings))
-    if removal_steps := next((steps for steps in all_steps if "hsm remove" in _due_verbs(steps)), None):
+    if removal_steps := next((steps for steps in all_steps if _REMOVALS.intersection(_due_verbs(steps))), None):
         advised_findings = [
             replace(finding, steps=removal_steps) if "sync hold set" in _due_verbs(finding.steps) else finding
             for finding in advised_findings
@@ -219,9 +221,6 @@ def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
 class _MissingKeyAdvice:
     """Derives the steps for a key that an HSM lacks.
 
-    The full sequence is: set a hold, wait 15 minutes for AWS to copy the key, then either ask AWS Support or add an
-    HSM, verify that the new HSM has the key, release the hold, remove the faulty HSM and check again.
-
     The finding is of one of two kinds. Either a listing has shown the key, or an HSM's key count stays below the others
     (a *gap*). A missing key of a user whose password hsmctl lacks shows only as a gap, and only counts can then verify
     the new HSM.
@@ -259,33 +258,7 @@ class _MissingKeyAdvice:
         self._needs_listing = bool(situation.unlisted_owners) and not self._relies_on_counts
 
     def steps(self) -> Steps:
-        """Return the steps for the stage that the repair has reached.
-
-        Every list begins with the hold. The first case that applies decides the rest:
-
-        1. An HSM is joining, leaving or has failed: deal with that first. If a faulty HSM is already being deleted, it
-        is too late for a hold, which is then shown as done.
-
-        2. An HSM that has joined is faulty too: read each HSM to confirm that. If the key is not listed or a reading
-        cannot help, ask AWS Support.
-
-        3. It is not known which HSM lacks the key: ask AWS Support, or read each HSM. But if an earlier check named one
-        and an HSM has joined since, the repair goes on with verifying that HSM: no check can name one until it has
-        counts.
-
-        4. The faulty HSM has more unlisted keys than the others: keep it. Else, if a replacement has joined: verify
-        it, then remove the faulty HSM.
-
-        5. As many HSMs were ordered as the advice allows, and none is a replacement now: ask AWS Support.
-
-        6. The faulty HSM may have the last copy of a key or user (`copies_at_risk`): as in case 3, because its removal
-        would be refused and a new HSM would be bought in vain.
-
-        7. Some crypto users' keys are unlisted: get them listed, or add an HSM despite that risk. For the keys of KMS
-        it is enough that their numbers agree.
-
-        8. Otherwise the repair is at its beginning, and the full sequence is returned.
-        """
+        """Return the steps for the stage that the repair has reached. Every list begins with the hold."""
         situation = self._situation
         hold = _set_hold_step(self._finding, situation)
         wait = self._wait_step()
@@ -296,7 +269,8 @@ class _MissingKeyAdvice:
         verify = _read_each_hsm_step(situation, "Check that the new HSM has the key")
         if not self._is_listed:
             verify = _check_step(situation, "After 15 minutes, check that the new HSM is not behind")
-        if self._joined_ids.intersection(self._faulty_ids):
+        is_new_hsm_faulty = self._joined_ids.intersection(self._faulty_ids)
+        if is_new_hsm_faulty:
             if self._is_listed and not self._why_reading_is_useless():
                 return _mark_due(hold, wait, verify)
             why = "The new HSM lacks the key too, and is billed until you remove it."
@@ -307,6 +281,9 @@ class _MissingKeyAdvice:
             return self._locating_steps(hold, wait)
         if self._unlisted.surplus:
             return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
+        if faulty := self._repairable_hsm():
+            repair, *later_steps = _repair_steps(faulty, "AWS does not prescribe this.")
+            return hold, wait, replace(repair, due=True), _optional_support_step(situation), *later_steps
         add = _add_hsm_step(situation, self._ids_to_replace(), "AWS does not prescribe this.")
         removal = self._removal_steps()
         if self._has_replacement():
@@ -315,8 +292,7 @@ class _MissingKeyAdvice:
             if done_addition.title != add.title:  # the HSM was added by another command than the advised one
                 done_addition = replace(done_addition, command="")
             return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
-        # One HSM was ordered already for each original HSM that is faulty, failed or gone.
-        if len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms})):
+        if self._has_bought_enough():
             return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
         if situation.copies_at_risk(self._faulty_ids):
             return self._locating_steps(hold, wait)
@@ -325,6 +301,37 @@ class _MissingKeyAdvice:
         return _with_choice(
             hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
         )
+
+    def _has_bought_enough(self) -> bool:
+        """Return whether an HSM was ordered for each original one that is faulty, failed or gone."""
+        return len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms}))
+
+    def _may_repair(self) -> bool:
+        """Return whether a repair could see enough to delete any HSM of this cluster."""
+        situation = self._situation
+        was_listed = all(
+            problem.finding.subject in problem.found_in.scope.subjects for problem in situation.key_problems
+        )
+        can_list = self._is_listed and was_listed and situation.has_client_hosts and situation.has_stored_password
+        can_count_rest = situation.lists_all_but_kms and not situation.reading_failure
+        return can_list and (can_count_rest or not situation.unlisted_owners) and not _has_other_hold(situation)
+
+    def _repairable_hsm(self) -> FaultyHsm | None:
+        """Return the HSM to repair next; None if what is known forbids it. The repair itself reads each HSM."""
+        situation = self._situation
+        if not self._may_repair():
+            return None
+        if self._why_reading_is_useless() and (situation.copies_at_risk(self._faulty_ids) or not self._unlisted.agree):
+            return None
+        candidates = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
+        faulty = max(
+            (FaultyHsm(hsm, situation) for hsm in candidates), key=lambda hsm: len(hsm.replacements), default=None
+        )
+        if faulty is None or faulty.replacements:
+            return faulty
+        if faulty.was_bought_in_vain or self._has_bought_enough() or self._has_replacement():
+            return None
+        return faulty
 
     def _ids_to_replace(self) -> Sequence[str]:
         """Return the faulty HSMs; if only some of them have a replacement, the others."""
@@ -337,9 +344,9 @@ class _MissingKeyAdvice:
         return sorted(self._faulty_ids, key=lambda hsm_id: hsm_id in served_ids)[:shortfall]
 
     def _removal_steps(self) -> Steps:
-        release, remove, check = _removal_steps(self._situation, self._faulty_ids, "it lacks a key")
+        release, remove, check = _removal_steps(self._situation, self._faulty_ids)
         if self._relies_on_counts:
-            remove = _with_key_store_override(remove, self._unlisted.smallest)
+            remove = _with_key_store_override(remove, self._unlisted)
         return release, remove, check
 
     def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
@@ -365,6 +372,8 @@ class _MissingKeyAdvice:
             return _mark_due(hold, wait, _support_step(situation, obstacle))
         read = _read_each_hsm_step(situation, "Read each HSM")
         read = replace(read, says="The one that lacks the key can then be replaced.")
+        if self._may_repair():  # the repair sets the hold, and waits
+            return hold, wait, replace(read, due=True), _optional_support_step(situation)
         return _with_choice(hold, wait, _support_step(situation, obstacle), read)
 
     def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
@@ -405,7 +414,7 @@ class _MissingKeyAdvice:
 
         It is done once a check after that time still found the problem, or once an HSM was added.
         """
-        copied_at = self._since + SETTLED
+        copied_at = min(self._since, self._situation.keys_differ_since or self._since) + SETTLED
         step = _check_later_step(copied_at, self._situation, _AWS_COPIES_KEYS)
         if self._last_checked_at() >= copied_at or self._joined_ids or self._purchases:
             return replace(step, action=StepAction.WAIT, title="Wait 15 minutes", done=True)
@@ -567,18 +576,9 @@ def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
 
 
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
-    """Return the steps for an HSM that is degraded or unhealthy: add another, check the keys, remove it.
+    """Return the steps for an HSM that is degraded or unhealthy.
 
-    While any HSM joins or leaves, the only step is to wait. An HSM that AWS could not create has no keys, and is just
-    removed. The addition is done once a replacement works, or if the cluster can do without this HSM (`has_spare`). If
-    a replacement was ordered and the addition is still not done, the step is AWS Support.
-
-    The removal is left out if the HSM may have the last copy of a key: an open problem says so, it counts more keys
-    than all others, or it has missed a key while some crypto users' keys are unlisted. For the keys of KMS it is enough
-    that their numbers agree.
-
-    `hsm replace` is not advised, because it would be refused: it checks the keys first, and they cannot be listed
-    without two working HSMs.
+    If it may have the last copy of a key, they add another and leave it there.
     """
     leaving_ids = (hsm.hsm_id,)
     if moving_hsm := next((other for other in situation.cluster.hsms if not other.state.settled), None):
@@ -605,28 +605,50 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     if keys_at_risk or situation.counts_most_keys(leaving_ids):
         why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
         return _mark_due(add, check, _support_step(situation, why))
-    release, remove, last_check = _removal_steps(situation, leaving_ids, "it has failed")
     if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
-        counts = situation.unlisted_counts(leaving_ids)
-        do_counts_agree = not counts.doubt and not counts.is_behind
+        do_counts_agree = situation.unlisted_counts(leaving_ids).agree
         if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
             return _mark_due(add, check, _listing_step(situation, leaving_ids))
-        remove = _with_key_store_override(remove, counts.smallest)
-    return _mark_due(add, check, *([release] if situation.hold else []), remove, last_check)
+    faulty = FaultyHsm(hsm, situation)
+    repair, release, last_check = _repair_steps(faulty, "")
+    if not faulty.replacements:
+        return _mark_due(repair, *([release] if situation.hold else []), last_check)
+    first_steps = [] if situation.has_client_hosts and situation.has_stored_password else [check]
+    if _has_other_hold(situation):
+        first_steps.append(release)
+    return _mark_due(*first_steps, repair, *([release] if situation.is_held_for_open_keys else []), last_check)
 
 
-def _with_key_store_override(remove: NextStep, smallest_surplus: int) -> NextStep:
-    """Return the removal of an HSM with the override that it needs beside a key store.
+def _has_other_hold(situation: Situation) -> bool:
+    return situation.hold is not None and not situation.is_held_for_open_keys
 
-    The reason is left to the operator if the counts change too much to show a single key.
-    """
-    reason = f"it counts no extra key of {KMS_USER}"
+
+def _repair_steps(faulty: FaultyHsm, caveat: str) -> Steps:
+    """Return the repair, and the release and the check that it includes, which scripts look up by their actions."""
+    situation = faulty.situation
+    hsm_id = faulty.hsm.hsm_id
+    title = f"Replace {hsm_id}"
+    says = caveat
+    if faulty.replacements:
+        title = f"Finish replacing {hsm_id}"
+        says = "Its replacement has joined, and both are billed."
+    return (
+        NextStep(StepAction.REPLACE, title, says, situation.repair_command(hsm_id)),
+        replace(_release_step(situation, f"{hsm_id} is replaced"), done=False),
+        _check_step(situation, "Check the repaired cluster"),
+    )
+
+
+def _with_key_store_override(remove: NextStep, counts: UnlistedCounts) -> NextStep:
+    """Return the removal with the override that it needs beside a key store; the operator must give the reason."""
     says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
-    if smallest_surplus > 1:
-        reason = Blank("REASON")
-        hidden_keys = pluralize(smallest_surplus - 1, "key")
+    if counts.is_behind:
+        says = f"The keys of {KMS_USER} can only be counted. Those that it lacks can hide one that only it has."
+    elif counts.smallest > 1:
+        hidden_keys = pluralize(counts.smallest - 1, "key")
         says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
-    command = change_commands(remove.command, lambda old: old.with_changes(options={LAST_COPY_WAIVER: reason}))
+    override = {LAST_COPY_WAIVER: Blank("REASON")}
+    command = change_commands(remove.command, lambda old: old.with_changes(options=override))
     return replace(remove, says=says, command=command)
 
 
@@ -641,6 +663,8 @@ def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
     The failed HSM's own purchase counts too, so that a replacement which fails at once is not replaced again.
     """
     is_recent = situation.now - purchase.began <= RECENT
+    if purchase.replaces:
+        return is_recent and failed.hsm_id in (purchase.hsm_id, purchase.replaces)
     return purchase.despite_failure and is_recent and failed.hsm_id in (purchase.hsm_id, *purchase.beside)
 
 
@@ -696,8 +720,7 @@ def _check_later_step(moment: datetime, situation: Situation, says: str = "") ->
     step = replace(_check_step(situation, "Check again"), says=says)
     if moment <= situation.now:
         return step
-    next_minute = (moment + timedelta(seconds=59)).astimezone(UTC)
-    return replace(step, action=StepAction.WAIT, title=f"Check again at {next_minute:%H:%M} UTC")
+    return replace(step, action=StepAction.WAIT, title=f"Check again at {format_deadline(moment)}")
 
 
 def _read_each_hsm_step(situation: Situation, title: str) -> NextStep:
@@ -705,9 +728,16 @@ def _read_each_hsm_step(situation: Situation, title: str) -> NextStep:
 
 
 def _support_step(situation: Situation, why: str = "") -> NextStep:
-    command = Command("sync evidence", cluster=situation.cluster.cluster_id, options={"--out": "case.json"})
-    says = f"{why} {ATTACH_EVIDENCE}".strip()
-    return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, command)
+    if situation.evidence_file:
+        says = f"{why} The evidence is in {printable(situation.evidence_file)}.".strip()
+        return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says)
+    command = Command("sync evidence", cluster=situation.cluster.cluster_id)
+    return NextStep(StepAction.EVIDENCE, "Ask AWS Support", f"{why} {ATTACH_EVIDENCE}".strip(), command)
+
+
+def _optional_support_step(situation: Situation) -> NextStep:
+    """Return the alternative to a repair, which is offered until the evidence is written."""
+    return replace(_support_step(situation), done=bool(situation.evidence_file), due=not situation.evidence_file)
 
 
 def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
@@ -759,22 +789,12 @@ def addition_title(zones: Sequence[str]) -> str:
     return "Add an HSM"
 
 
-def _is_sole_replacement_left(situation: Situation, faulty: Collection[str]) -> bool:
-    """Return whether the only other working HSM was ordered to replace one of these, so the cluster had one HSM."""
-    remaining = situation.remaining_hsms(faulty)
-    failed_hsms = [hsm for hsm in situation.failed_hsms if hsm.hsm_id in faulty]
-    return len(remaining) == 1 and any(remaining[0].hsm_id in replacement_ids(hsm, situation) for hsm in failed_hsms)
-
-
-def _removal_steps(situation: Situation, faulty: Sequence[str], reason: str) -> Steps:
-    """Return three steps: release the hold, remove the faulty HSMs, and check again.
-
-    Args:
-        reason: The text for `--allow-unequal`.
-    """
-    options: dict[str, OptionValue] = {"--allow-unequal": reason, "--update-clients": situation.has_client_hosts}
-    if len(situation.cluster.active_hsms) == 2 and _is_sole_replacement_left(situation, faulty):
-        options["--allow-outage"] = "the cluster had one HSM"
+def _removal_steps(situation: Situation, faulty: Sequence[str]) -> Steps:
+    """Return three steps: release the hold, remove the HSMs that lack a key, and check again."""
+    options: dict[str, OptionValue] = {
+        "--allow-unequal": "it lacks a key",
+        "--update-clients": situation.has_client_hosts,
+    }
     remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)
     says = "Keys that only it has, and that no check could list, are lost with it."
     return (

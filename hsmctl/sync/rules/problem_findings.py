@@ -132,6 +132,10 @@ def _merge_with_earlier(
     if earlier.since and not is_of_older_key:
         since = min(since, earlier.since)
     finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
+    is_same_fault = finding.hsms == earlier.hsms and {finding.cause, earlier.cause} <= {MISSING, LOST}
+    was_certain = earlier.certainty is Certainty.CERTAIN and problem.standing is ProblemStanding.CURRENT
+    if is_same_fault and was_certain and finding.certainty is Certainty.PROBABLE and not problem.reading:
+        finding = replace(finding, says=earlier.says, headline=earlier.headline, certainty=earlier.certainty)
     if not finding.hsms:
         finding = _with_earlier_suspects(finding, earlier.hsms or earlier.named_before, cluster)
     return _prefer_read_hsms(finding, problem, cluster)
@@ -160,9 +164,7 @@ def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
 def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Cluster) -> SyncFinding:
     """Return the finding with the HSMs that a reading of each HSM showed, instead of the inferred ones.
 
-    The reading is used only if it has the same cause as the finding, names other HSMs, and all of those are still in
-    the cluster. The finding then keeps only its first clue, which is what cloudhsm-cli listed; the reading replaces the
-    clues from counts and logs.
+    The finding keeps its first clue, which is what cloudhsm-cli listed; the reading replaces those of counts and logs.
 
     A key that some HSMs lack has one of three causes: HALF_DELETED if the audit logs show its deletion, LOST if those
     HSMs had it before, and otherwise MISSING. A reading sees only that the key is absent, and always says MISSING. So
@@ -171,10 +173,17 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
     if problem.reading is None or problem.read_in is None or finding.cause == HALF_DELETED:
         return finding
     reading = from_details(problem.reading.details)
-    if reading is None or {*reading.hsms} == {*finding.hsms} or reading.cause != finding.cause.replace(LOST, MISSING):
+    if reading is None or reading.cause != finding.cause.replace(LOST, MISSING):
         return finding
-    if not reading.hsms or not {*reading.hsms} <= {hsm.hsm_id for hsm in cluster.hsms}:
+    if {*reading.hsms} == {*finding.hsms} and finding.certainty in (Certainty.CERTAIN, reading.certainty):
         return finding
+    present_ids = tuple(hsm_id for hsm_id in reading.hsms if hsm_id in _hsm_ids(cluster))
+    if not present_ids:
+        return finding
+    if present_ids != reading.hsms:  # one of several faulty HSMs has been replaced
+        if reading.cause != MISSING or not {*finding.hsms} <= {*present_ids}:
+            return finding
+        reading = replace(reading, hsms=present_ids, says=f"is missing on {some_hsms(present_ids)}")
     says = f"{reading.says} (read at {format_minute(problem.read_in.at)})"
     return replace(
         finding,

@@ -1,12 +1,10 @@
-"""Presents a repair as a numbered checklist, such as "step 4 of 8", for `status` and the screens.
+"""Presents a repair as a numbered checklist, such as "step 4 of 7", for `status` and the screens.
 
 The steps from `next_steps.py` change as the repair proceeds, so this file maps the due step to a row of a fixed list:
-eight rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one row for
+seven rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one row for
 each step.
 
-A key that an HSM lacks is repaired by replacing that HSM. The eight rows are: set a hold, wait 15 minutes for AWS to
-copy the key, find the faulty HSM, add an HSM, verify that it has the key, release the hold, remove the faulty HSM, and
-check the cluster.
+`hsm replace --repair` goes through all rows that are left, so it is offered beside them under its own title.
 
 A row is ticked only if what it says is true. So a row before the current one may have no tick: it was skipped, or was
 not needed.
@@ -36,12 +34,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
+from hsmctl.sync.rules.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.next_steps import addition_title, replacement_ids
 from hsmctl.sync.rules.situation import Situation
 
-_HOLD, _WAIT, _FIND, _ADD, _VERIFY, _RELEASE, _REMOVE, _CHECK = range(8)
+_HOLD, _WAIT, _FIND, _ADD, _VERIFY, _REMOVE, _CHECK = range(7)
 """The rows for a missing key."""
-_ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _RELEASE, "hsm remove": _REMOVE}
+_ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _REMOVE, "hsm remove": _REMOVE}
 """The row that is current while this command is due. Checks and waits are due in several rows."""
 
 
@@ -79,7 +78,7 @@ class Repair:
 
     @property
     def progress(self) -> str:
-        """Return a text such as `step 4 of 8`, or nothing if there is only one step."""
+        """Return a text such as `step 4 of 7`, or nothing if there is only one step."""
         if len(self.rows) > 1:
             return f"step {self.current + 1} of {len(self.rows)}"
         return ""
@@ -117,14 +116,14 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
 
     A failed HSM must have been replaced and removed, and its last row is then ticked.
 
-    A missing key needs a sync check that covered the keys and passed after `began`. That ticks the last row, and also
-    the verification if an HSM was added. The release and the removal are ticked only if they took place, because AWS
-    may have copied the key by itself.
+    A missing key needs a sync check that covered the keys and passed after `began`. The addition and the removal are
+    ticked only if they took place, because AWS may have copied the key by itself.
     """
     is_removed = repair.is_hsm_removed(situation)
+    was_bought = any(purchase.replaces in repair.faulty_ids for purchase in situation.actions.purchases)
     if not repair.is_of_keys:  # the repair of a failed HSM ends with its removal
         # The first row of a failed HSM's list is the addition of its replacement.
-        if not (is_removed and repair.rows[0].is_done):
+        if not (is_removed and (was_bought or repair.rows[0].is_done)):
             return None
         final_ticks = {len(repair.rows) - 1: True}
         result = "a new HSM has taken its place"
@@ -132,11 +131,14 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
         check = situation.last_check
         if not (check and check.passed and check.has_checked_keys and check.at >= began):
             return None
-        is_released = repair.rows[_HOLD].is_done and situation.hold is None
-        final_ticks = {_VERIFY: repair.rows[_ADD].is_done, _RELEASE: is_released, _REMOVE: is_removed, _CHECK: True}
+        final_ticks = {_VERIFY: repair.rows[_ADD].is_done, _REMOVE: is_removed, _CHECK: True}
         result = "the sync check passed"
         if is_removed:
             result += f" after the removal of {some_hsms(repair.faulty_ids)}"
+    if was_bought and is_removed:  # one command has taken the steps, faster than they were watched
+        final_ticks = dict.fromkeys(range(len(repair.rows)), True)
+        if repair.is_of_keys:
+            del final_ticks[_WAIT]
     rows = tuple(
         RepairRow(row.title, final_ticks.get(position, row.is_done)) for position, row in enumerate(repair.rows)
     )
@@ -150,7 +152,8 @@ def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep
     """
     if not (repair.is_of_keys and repair.rows[_HOLD].is_done):
         return None
-    return Repair(subject=repair.subject, rows=finished.rows, current=_RELEASE, due=release)
+    rows = (*finished.rows, RepairRow("Release the hold", is_done=False))
+    return Repair(subject=repair.subject, rows=rows, current=len(finished.rows), due=release)
 
 
 def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
@@ -169,7 +172,7 @@ def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | No
 
     A finding about an HSM of the cluster goes to `repair_of_hsm`.
 
-    Two findings can get the eight rows. One is a key that an HSM lacks (MISSING), or had before and no longer has
+    Two findings can get the seven rows. One is a key that an HSM lacks (MISSING), or had before and no longer has
     (LOST). The other is an HSM whose number of keys in CloudWatch (`KEY_METRIC`) stays behind the others
     (`LASTING_GAP`), which is how a missing key shows if hsmctl cannot log in as its owner. While the cluster has a
     failed HSM, both get the plain list, as does every other finding.
@@ -201,7 +204,9 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         return repair
     is_added = any(other.hsm_id in bought_ids for other in situation.remaining_hsms((hsm.hsm_id,)))
     is_checked = situation.were_checked(situation.remaining_hsms((hsm.hsm_id,)))
-    is_waiting_for_hsm = _row_verb(repair.due, steps) in ("hsm add", "hsm wait") and not (is_leaving or is_added)
+    verb = _row_verb(repair.due, steps)
+    will_add = verb in ("hsm add", "hsm wait") or (verb == "hsm replace" and not FaultyHsm(hsm, situation).replacements)
+    is_waiting_for_hsm = will_add and not (is_leaving or is_added)
     if is_waiting_for_hsm or (bought_ids and not is_added):
         current = 0
     elif is_checked or is_leaving:
@@ -220,7 +225,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
 
 
 class _MissingKeyRows:
-    """Builds the eight rows for a key that an HSM lacks, from the plain list of the finding's steps."""
+    """Builds the seven rows for a key that an HSM lacks, from the plain list of the finding's steps."""
 
     def __init__(self, finding: SyncFinding, situation: Situation, plain_list: Repair) -> None:
         """Work out which HSMs have joined since the problem began, and which are faulty.
@@ -252,9 +257,9 @@ class _MissingKeyRows:
     def repair(self) -> Repair:
         """Return the checklist; only the plain list if the keys must be checked before anything else can be said.
 
-        The eight rows apply if the finding's steps begin with the hold, or if the faulty HSM was replaced and only the
+        The seven rows apply if the finding's steps begin with the hold, or if the faulty HSM was replaced and only the
         last check is left. The due step takes the title of the current row. It keeps its own if it is a wait, a request
-        to AWS Support (EVIDENCE) or the resumption of an operation.
+        to AWS Support (EVIDENCE) or a command that has no row of its own.
         """
         checklist = self._plain_list
         is_replaced = bool(self._joined_hsms and self._removed_ids) and not self._finding.hsms
@@ -267,7 +272,7 @@ class _MissingKeyRows:
         )
         due = checklist.due
         comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.due_command_is(
-            "operation resume"
+            "operation resume", "hsm replace", "sync hold release"
         )
         if not comes_first and current != _WAIT:
             due = replace(due, title=rows[current].title)
@@ -302,12 +307,20 @@ class _MissingKeyRows:
             return _ADD
         if self._joined_hsms:
             return _VERIFY
+        if plain_list.due_command_is("hsm replace") and self._situation.hold is None:
+            return _HOLD
+        if (
+            not self._is_located()
+            and plain_list.due_command_is("sync check")
+            and plain_list.due.action is StepAction.REPLACE
+        ):
+            return _FIND
         if not self._has_waited():
             return _WAIT
         return _ADD if self._is_located() else _FIND
 
     def _rows(self, current: int) -> list[tuple[str, bool]]:
-        """Return the title of each of the eight rows, and whether it is done.
+        """Return the title of each of the seven rows, and whether it is done.
 
         The hold counts as set even if it was released since. The faulty HSM is named once it is known, with "probably"
         if the evidence is not certain and the HSM has not been removed. The addition names the zones of the HSMs that
@@ -333,7 +346,6 @@ class _MissingKeyRows:
             (find_title, is_located),
             (addition_title(zones), is_added),
             ("Check that the new HSM has the key", is_added and current > _VERIFY and self._was_verified(current)),
-            ("Release the hold", was_held and situation.hold is None and current > _RELEASE),
             (f"Remove {faulty_names if is_located else 'the faulty HSM'}", current == _CHECK),
             ("Check the cluster", False),
         ]
@@ -350,7 +362,7 @@ class _MissingKeyRows:
 
         It must be named, and its replacement must be among the advised steps or have joined already.
         """
-        is_replaceable = any(_verb(step) == "hsm add" for step in self._finding.steps)
+        is_replaceable = any(_verb(step) in ("hsm add", "hsm replace") for step in self._finding.steps)
         return bool(self._faulty_ids) and (is_replaceable or bool(self._joined_hsms))
 
     def _was_verified(self, current: int) -> bool:

@@ -22,15 +22,17 @@ from typing import Any
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import RECENT, Method, Observation
+from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -40,6 +42,8 @@ from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
 
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
+EVIDENCE_SAVED = "evidence_saved"
+"""The detail of an observation that has the path of a file for AWS Support."""
 READING_FAILED = "reading_failed"
 """The detail of an observation that says why the HSMs could not be read one by one."""
 
@@ -57,6 +61,8 @@ class Purchase:
     """The ids of the HSMs that were in the same AZ when it was ordered."""
     despite_failure: bool = False
     """Whether a precondition was waived for the order, as when an HSM was degraded or unhealthy."""
+    replaces: str = ""
+    """The faulty HSM for which `hsm replace --repair` ordered it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +94,7 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     ended=operation.updated_at or operation.started_at,
                     beside=tuple(record.before.get("known_hsms", "").split()),
                     despite_failure=any(check.waived for check in record.step.preconditions),
+                    replaces=_repaired_hsm_id(operation),
                 )
                 purchases.setdefault(operation.target, []).append(purchase)
     return {
@@ -98,6 +105,12 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
         )
         for cluster_id in {*holds, *purchases}
     }
+
+
+def _repaired_hsm_id(operation: Operation) -> str:
+    if operation.plan.steps[-1].action == ClusterAction.FINISH_REPAIR:
+        return hsm_deletions(operation.plan.steps)[0].hsm
+    return ""
 
 
 def _time_of(record: Mapping[str, Any]) -> datetime | None:
@@ -120,6 +133,8 @@ class Situation:
     key_counts: Samples = field(default_factory=dict)
     """CloudWatch's recent key counts, by HSM id."""
     has_client_hosts: bool = False
+    has_stored_password: bool = True
+    """Whether keys can be listed without a prompt, as a repair must."""
     price_per_hour: Decimal | None = None
     """The price of one HSM in USD, if the settings give it."""
     interrupted: Sequence[str] = ()
@@ -135,6 +150,40 @@ class Situation:
     def problems(self) -> tuple[OpenProblem, ...]:
         """The stored problems that no later observation has closed."""
         return open_problems(self.observations, self.cluster, self.now)
+
+    @cached_property
+    def key_problems(self) -> list[OpenProblem]:
+        """The open problems of keys, without those that are just being copied."""
+        about_keys = (problem for problem in self.problems if problem.finding.subject.topic is Topic.KEYS)
+        return [problem for problem in about_keys if not problem.finding.is_new]
+
+    @cached_property
+    def keys_differ_since(self) -> datetime | None:
+        """When the oldest problem began of a key that still exists."""
+        findings = (from_details(problem.finding.details) for problem in self.key_problems if not problem.vanished_in)
+        return min((finding.since for finding in findings if finding and finding.since), default=None)
+
+    @property
+    def is_held_for_open_keys(self) -> bool:
+        """Whether the hold was set because of a key whose problem is still open."""
+        if self.hold is None or self.keys_differ_since is None:
+            return False
+        return self.actions.is_hold_for_keys and self.keys_differ_since <= self.hold.set_at
+
+    @cached_property
+    def evidence_file(self) -> str:
+        """The file for AWS Support, if one was written recently, and since keys and HSMs are as they are."""
+        hsm_ids = {hsm.hsm_id for hsm in self.cluster.hsms}
+        for note in filter(self._is_recent, reversed(self.observations)):
+            if EVIDENCE_SAVED in note.details:
+                is_current = {*note.scope.hsms} == hsm_ids and note.at >= (self.keys_differ_since or note.at)
+                return str(note.details[EVIDENCE_SAVED]) if is_current else ""
+        return ""
+
+    def repair_command(self, hsm_id: str) -> Command:
+        """Return the command that replaces a faulty HSM."""
+        options = {"--repair": True, "--update-clients": self.has_client_hosts}
+        return Command("hsm replace", hsm_id, cluster=self.cluster.cluster_id, options=options)
 
     @property
     def unlisted_owners(self) -> tuple[str, ...]:
@@ -194,11 +243,17 @@ class Situation:
 
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
+        return bool(self._checks_of(hsms))
+
+    def were_keys_checked(self, hsms: Sequence[Hsm]) -> bool:
+        """Return whether such a check has also listed keys, if the context can do that at all."""
+        can_list = self.has_client_hosts and any(self.checked_users)
+        return any(check.has_checked_keys or not can_list for check in self._checks_of(hsms))
+
+    def _checks_of(self, hsms: Sequence[Hsm]) -> list[Observation]:
         hsm_ids = {hsm.hsm_id for hsm in hsms}
-        checks = (
-            observation for observation in self.observations if observation.verdict and self._is_recent(observation)
-        )
-        return any(hsm_ids <= {*observation.scope.hsms} for observation in checks)
+        recent = filter(self._is_recent, self.observations)
+        return [check for check in recent if check.verdict and hsm_ids <= {*check.scope.hsms}]
 
     def remaining_hsms(self, leaving: Collection[str]) -> list[Hsm]:
         """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""

@@ -30,6 +30,11 @@ class UnlistedCounts:
     is_behind: bool = False
     """Whether a leaving HSM has fewer than a remaining one. The keys that it has missed can then hide an extra one."""
 
+    @property
+    def agree(self) -> bool:
+        """Whether the numbers were compared, and are equal as far as the counts can show."""
+        return not self.doubt and not self.is_behind
+
 
 def compare_unlisted(
     problems: Sequence[OpenProblem],

@@ -747,7 +747,7 @@ def _write_evidence_file(
     connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport
 ) -> EvidenceFile:
     """Write the evidence for AWS Support, with names redacted. This blocks, so it is called on a thread."""
-    from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, write
+    from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, note_written, write
 
     now = connection.clock.now()
     context = connection.context
@@ -758,4 +758,7 @@ def _write_evidence_file(
         clusters=(cluster,),
         history=connection.history.checks(None, now - HISTORY),
     )
-    return write(expand_home(name).absolute(), report, facts, with_names=False)
+    path = expand_home(name).absolute()
+    written = write(path, report, facts, with_names=False)
+    note_written(connection, facts, path)
+    return written

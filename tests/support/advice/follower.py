@@ -19,7 +19,7 @@ _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (che
 _SMALLER_SIZE = re.compile(r"config set \S+\.min_(hsms|azs) ")
 """This operator wants the cluster repaired, and does not settle for less."""
 _BLANK = re.compile(r" (--[a-z-]+ |secretsmanager:)[A-Z]+\b")
-_OWN_KNOWLEDGE = {"FILE": "own.pem", "WHEN": "never"}
+_OWN_KNOWLEDGE = {"FILE": "own.pem", "WHEN": "never", "REASON": "accepted"}
 """The operator knows where the certificate is kept, and how long KMS may keep an imported key."""
 _BROKEN = (2, 70)
 """The exit codes of a wrong command line and of a crash."""
@@ -55,7 +55,7 @@ class Follower:
     lab: TwoClusters
     checks: tuple[str, ...] = CHECKS
     side: int = -1
-    """Which side of a choice is taken."""
+    """Which side of a choice is taken; asking somebody counts as the first."""
     steps: list[str] = field(default_factory=list)
     """The printed commands that were run."""
     handed_on: str = ""
@@ -81,6 +81,7 @@ class Follower:
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
             sides = [side for side in min(steps, key=_reluctance) if not _SMALLER_SIZE.search(side)]
+            sides.sort(key=lambda side: not _WHO.search(side))
             if "try again" in sides[0] and (unfinished := _UNFINISHED.search(alarm)):
                 sides = [unfinished[0]]
             self.saw_a_choice |= len(sides) > 1

@@ -516,6 +516,7 @@ SCENES = (
     Scene(REMOVE, (more_keys_on_one,), refusal="keys"),
     Scene(f"cluster scale --to 0 --allow-outage parking {END}", (no_backup,), refusal="backup"),
     Scene(REPLACE, (hosts_follow,)),
+    Scene(f"hsm replace {HSMS[0]} --repair {END}", (hosts_follow, lambda world: world.estate.sick.add(HSMS[0]))),
     Scene(REPLACE, (LAST_COPY,), refusal="last copy"),
     Scene(APPLY, world=real),
     Scene("integration remove web --confirm p1-web", (APPLY,), real),

@@ -7,7 +7,7 @@ from functools import lru_cache
 from operator import attrgetter, itemgetter
 from zlib import crc32
 
-from support.model.timeline import MINUTE, moment
+from support.model.timeline import DAY, HOUR, MINUTE, moment
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied
@@ -33,7 +33,25 @@ class CloudWatch:
     def samples_across(self, hsms, metric, span):
         if "metrics denied" in self._cloud.obstacles:
             raise Denied("cloudwatch:GetMetricData", "not authorized")
-        return {hsm_id: self._series(cluster_id, hsm_id, metric, span) for hsm_id, cluster_id in hsms.items()}
+        if span.total_seconds() > DAY:
+            return {hsm_id: self._last_day(cluster_id, hsm_id, metric) for hsm_id, cluster_id in hsms.items()}
+        end = self._clock.monotonic() + self._clock.ahead
+        start = end - span.total_seconds()
+        return {hsm_id: self._series(cluster_id, hsm_id, metric, start, end) for hsm_id, cluster_id in hsms.items()}
+
+    def samples_of_day(self, cluster_id, hsm_ids, metric, day):
+        start = (day - moment(0)).total_seconds()
+        return {hsm_id: self._series(cluster_id, hsm_id, metric, start - HOUR, start + 25 * HOUR) for hsm_id in hsm_ids}
+
+    def _last_day(self, cluster_id, hsm_id, metric):
+        """Of the daily values, only that of the last day on which the HSM lived."""
+        hsm = self._hsms(cluster_id).get(hsm_id)
+        ended = self._clock.monotonic()
+        for began, counts in reversed(hsm.counts if hsm else []):
+            if counts:
+                return list(_reported(metric, int(ended // DAY * DAY // MINUTE), counts))
+            ended = began
+        return []
 
     def streams(self, cluster_id, since):
         self._check_logs()
@@ -55,15 +73,14 @@ class CloudWatch:
         cluster = self._cloud.true.get(cluster_id)
         return cluster.former_hsms | cluster.hsms if cluster else {}
 
-    def _series(self, cluster_id, hsm_id, metric, span):
+    def _series(self, cluster_id, hsm_id, metric, start, end):
         """If counts are late, each HSM has its own delay and second, and one value in twenty never arrives."""
         hsm = self._hsms(cluster_id).get(hsm_id)
         if hsm is None:
             return []
         habit = crc32(hsm_id.encode()) * self._is_late
         now = self._clock.monotonic()
-        end = now + self._clock.ahead
-        first_minute = int((end - span.total_seconds()) // MINUTE) + 1
+        first_minute = int(start // MINUTE) + 1
         last_minute = int(min(end, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
         samples = []
         for minute in range(first_minute, last_minute + 1):

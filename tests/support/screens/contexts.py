@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.app.plans import playbook_of, with_guards, with_warnings
+from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Settings
 from hsmctl.cli.output import Output
@@ -34,6 +34,7 @@ def configured(folder: Path, *connections: Connection) -> OtherContexts:
         environ={"HSMCTL_CONFIG": str(file), "HSMCTL_STATE_HOME": str(folder), "HSMCTL_LAB_HOME": str(folder / "lab")},
         playbook=playbook_of,
         with_warnings=with_warnings,
+        plan_repair=plan_repair,
         with_guards=with_guards,
         connect=connect,
     )

@@ -186,7 +186,8 @@ def test_an_hsm_that_aws_calls_unhealthy_is_named_and_no_client_is_blamed() -> N
     ran = check(made)
     assert (ran.code, "Unhealthy, so its keys were not checked" in ran.out) == (ExitCode.PARTIAL, True)
     assert [row["name"] for row in check(made, "-o", "json").document["data"]["findings"]] == [HSMS[1]]
-    assert "repair" not in ran.out
+    assert "hsmctl client" not in ran.out
+    assert f"next: hsmctl hsm replace {HSMS[1]} --repair" in ran.out
 
 
 def test_a_frozen_hsm_is_named_although_it_keeps_the_client_host_waiting() -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm
@@ -275,6 +275,11 @@ def password_step(stored: StoredPassword) -> NextStep:
 def some_hsms(hsm_ids: Sequence[str]) -> str:
     """Join the first three HSM ids for a sentence, and add how many more there are."""
     return join_first_names(hsm_ids, _MOST_NAMED)
+
+
+def format_deadline(moment: datetime) -> str:
+    """Format the end of a short wait, rounded up to the minute."""
+    return f"{(moment + timedelta(seconds=59)).astimezone(UTC):%H:%M} UTC"
 
 
 def format_minute(moment: datetime) -> str:

@@ -1,0 +1,259 @@
+"""Judges the search for last copies when an HSM is deleted because it is faulty (`hsm replace --repair`).
+
+Whatever `last_copy.py` knows to be at risk still refuses the deletion. Two things can never be seen, and pass if the
+confirmed plan has said so: the newest keys of a dead HSM, and which keys of KMS lie behind equal numbers.
+
+A faulty HSM's count differs or has ended, so the counts are compared here instead of by `equal_counts`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+from functools import cached_property
+
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import Command
+from hsmctl.base.conveniences import ORDINARY
+from hsmctl.base.text_format import pluralize
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.precondition import LIMIT
+from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.cluster.rules.safety_checks import counted_before
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, some_hsms
+from hsmctl.sync.rules.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.last_copy import (
+    CopyAtRisk,
+    LastCopyInputs,
+    RemovalRisks,
+    missed_key_risk,
+    no_last_copy,
+    support_advice,
+    surplus_risk,
+    uneven_copies,
+    unlisted_owners,
+)
+from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
+from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys
+
+
+class HsmFault(StrEnum):
+    """The reason for a repair."""
+
+    FAILED = "failed"
+    LACKS_KEYS = "lacks-keys"
+
+
+@dataclass(frozen=True, kw_only=True)
+class RepairTerms(Inputs):
+    """What the operator has confirmed; it is stored beside the `LastCopyInputs`."""
+
+    fault: HsmFault | None = None
+    """None for a deletion that is no repair."""
+    original: tuple[str, ...] = ()
+    """The cluster's HSMs without the replacement."""
+    hidden_keys: int | None = None
+    """How many keys of KMS the counts may hide; None if the plan did not rely on counting them."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RepairGuard:
+    """One search for the last copies on a faulty HSM, with the counts up to that HSM's last ones."""
+
+    faulty: FaultyHsm
+    risks: RemovalRisks
+    evidence: ClusterEvidence
+    free_users: Samples
+    """How many more users each HSM could take; read only if the HSM has failed."""
+
+    def terms(self) -> RepairTerms:
+        """Return the terms for a plan. What busy counts can hide is an estimate that varies, so it gets a margin."""
+        faulty = self.faulty
+        return RepairTerms(
+            fault=HsmFault.FAILED if faulty.has_failed else HsmFault.LACKS_KEYS,
+            original=tuple(hsm.hsm_id for hsm in faulty.situation.cluster.hsms if hsm not in faulty.replacements),
+            hidden_keys=2 * (self._unlisted.smallest - 1) if self._counts_kms_keys else None,
+        )
+
+    def check(self, inputs: LastCopyInputs, terms: RepairTerms) -> Precondition:
+        """Return the precondition of the deletion."""
+        cluster_id = self.evidence.cluster_id
+        copies = tuple(dict.fromkeys(self._copies_at_risk()))
+        risks = replace(self.risks, copies=copies, failure=self.risks.failure or self._why_not_compared())
+        check = no_last_copy(cluster_id, risks, inputs)
+        limit = " ".join(self._limits(terms, check.limit))
+        check = replace(check, inputs={**check.inputs, **terms.stored(), LIMIT: limit})
+        refused = replace(check, holds=False, unknown=False, waiver="", waived="")
+        if lacking_ids := self._new_ids(terms) & self._lacking_ids(terms):
+            why = f"AWS has filled {some_hsms(sorted(lacking_ids))} from the backup of a faulty HSM"
+            return replace(refused, problem="the new HSM lacks a key too", why=why, fix=support_advice(cluster_id))
+        if copies and self._owners == (KMS_USER,) and self.risks.obstacle:
+            return replace(check, why=check.why + "; the HSMs were not read one by one: " + self.risks.obstacle)
+        if not check.holds:
+            return check
+        if self._is_unverified(terms):
+            read = Command("sync check", cluster=cluster_id, options={"--via": "each-hsm"})
+            why = self.risks.obstacle or "no check has shown it there"
+            return replace(refused, problem="the new HSM is not known to have the key", why=why, fix=read)
+        if why := self._why_not_confirmed(terms):
+            again = self.faulty.situation.repair_command(self._hsm_id)
+            return replace(refused, problem="less can be checked than the plan said", why=why, fix=again)
+        return replace(check, unknown=bool(limit))
+
+    def may_pass_later(self, terms: RepairTerms) -> bool:
+        """Return whether a refusal may be due only to the few counts that a new HSM has."""
+        if self.risks.failure or self.is_silent or self._new_ids(terms) & self._lacking_ids(terms):
+            return False
+        if self.risks.obstacle:
+            return self.evidence.sees_every_key and self._is_unverified(terms)
+        is_listed_key_at_risk = any(not copy.is_unlisted for copy in self.risks.copies)
+        return self._unlisted.smallest > 1 and not self._unlisted.surplus and not is_listed_key_at_risk
+
+    def rests_on_counts_before(self, moment: datetime) -> bool:
+        """Return whether some keys were only counted, and a loss just before `moment` would not show yet."""
+        if self.is_silent or not self.risks.rests_on_counts:
+            return False
+        situation = self.faulty.situation
+        return bool(counted_before(moment, {self._hsm_id, *self._staying_ids}, situation.key_counts, situation.now))
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the HSM has failed, and its keys were not listed."""
+        return self.faulty.has_failed and not self.evidence.reaches_all
+
+    @property
+    def is_current(self) -> bool:
+        """Whether a listing or the counts show now that the stored problems of the HSM still exist."""
+        return self.evidence.keys is not None or self._totals.is_behind
+
+    @property
+    def _hsm_id(self) -> str:
+        return self.faulty.hsm.hsm_id
+
+    @cached_property
+    def _staying_ids(self) -> set[str]:
+        return {hsm.hsm_id for hsm in self.faulty.situation.remaining_hsms((self._hsm_id,))}
+
+    @cached_property
+    def _owners(self) -> tuple[str, ...] | None:
+        """The crypto users whose keys are unknown; None if there are none."""
+        situation = self.faulty.situation
+        return unlisted_owners(self.evidence, situation.observations, situation.now)
+
+    @cached_property
+    def _unlisted(self) -> UnlistedCounts:
+        return self._compare(self.faulty.situation.key_counts, self.faulty.situation.problems)
+
+    @cached_property
+    def _totals(self) -> UnlistedCounts:
+        return self._compare(self.faulty.situation.key_counts, ())
+
+    @property
+    def _counts_kms_keys(self) -> bool:
+        """Whether the HSM has missed a key, and the numbers clear it of having an extra key of KMS."""
+        was_read = self.is_silent or self.evidence.keys is None or not self.risks.obstacle
+        return self._owners == (KMS_USER,) and bool(self.faulty.lacked_keys) and was_read and self._unlisted.agree
+
+    def _compare(self, samples: Samples, problems: Sequence[OpenProblem]) -> UnlistedCounts:
+        if self.faulty.has_failed:
+            return _compare_last_counts(problems, samples, self._hsm_id, self._staying_ids)
+        return compare_unlisted(problems, samples, (self._hsm_id,), self._staying_ids, self.faulty.situation.now)
+
+    def _copies_at_risk(self) -> Iterator[CopyAtRisk]:
+        hsm_id = self._hsm_id
+        owners = self._owners
+        surplus = self._totals.surplus.get(hsm_id, 0)
+        if owners is not None or self.is_silent:
+            surplus = max(surplus, self._unlisted.surplus.get(hsm_id, 0))
+        if surplus:
+            yield surplus_risk(hsm_id, surplus, owners or ())
+        for copy in self.risks.copies:
+            if copy.surplus or not (copy.is_unlisted and self._counts_kms_keys):
+                yield copy
+        if owners is not None and self._totals.is_behind and not self._counts_kms_keys:
+            yield missed_key_risk(hsm_id, owners)
+        users = {
+            counted_id: [replace(sample, value=-sample.value) for sample in samples]
+            for counted_id, samples in self.free_users.items()
+        }
+        if self.is_silent and self._compare(users, ()).surplus:
+            yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
+
+    def _why_not_compared(self) -> str:
+        """Return why the counts say nothing about the unlisted keys of an HSM that answers."""
+        if self._owners is None or self.is_silent:
+            return ""
+        return self._totals.doubt
+
+    def _new_ids(self, terms: RepairTerms) -> set[str]:
+        return self._staying_ids - {*terms.original}
+
+    def _lacking_ids(self, terms: RepairTerms) -> set[str]:
+        return hsms_that_missed_keys(self._keys_to_verify(terms))
+
+    def _keys_to_verify(self, terms: RepairTerms) -> list[OpenProblem]:
+        """Return the problems of the keys that the new HSM must have. A dead HSM is not kept for another's fault."""
+        problems = self.faulty.lacked_keys if terms.fault is HsmFault.FAILED else self.faulty.situation.problems
+        uneven = uneven_copies(problems, self.evidence, 1)
+        partial = (problem for problem in uneven if problem.finding.key and problem.finding.is_partial)
+        return [problem for problem in partial if not problem.finding.is_new]
+
+    def _is_unverified(self, terms: RepairTerms) -> bool:
+        situation = self.faulty.situation
+        new_hsms = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in self._new_ids(terms)]
+        return not all(
+            situation.is_shown_on(problem, [hsm], (self._hsm_id,))
+            for problem in self._keys_to_verify(terms)
+            for hsm in new_hsms
+        )
+
+    def _why_not_confirmed(self, terms: RepairTerms) -> str:
+        if self.is_silent and terms.fault is not HsmFault.FAILED:
+            return f"{self._hsm_id} has failed meanwhile"
+        if not self._counts_kms_keys:
+            return ""
+        if terms.hidden_keys is None:
+            return f"{self._hsm_id} has missed a key, and the keys of KMS can only be counted"
+        if self._unlisted.smallest - 1 > terms.hidden_keys:
+            return f"the changing counts can now hide {pluralize(self._unlisted.smallest - 1, 'key')} of KMS"
+        return ""
+
+    def _limits(self, terms: RepairTerms, usual_limit: str) -> Iterator[str]:
+        if terms.fault is HsmFault.FAILED:
+            yield f"A key that only {self._hsm_id} got before it failed, and that no check saw, is lost with it."
+        if terms.hidden_keys:
+            hidden_keys = pluralize(terms.hidden_keys, "key")
+            yield f"The keys of KMS can only be counted. The changing counts can hide the loss of up to {hidden_keys}."
+        elif terms.hidden_keys is not None:
+            yield f"The keys of KMS can only be counted. {self._hsm_id} has no more of them than the others."
+        elif usual_limit:
+            yield usual_limit
+
+
+def _compare_last_counts(
+    problems: Sequence[OpenProblem], samples: Samples, failed_id: str, staying_ids: Collection[str]
+) -> UnlistedCounts:
+    """Compare a failed HSM's last counts, however old, with those that the others had then.
+
+    If none of them was counted then, their first counts stand in; these can show a surplus, but not rule one out.
+    """
+    own_samples = samples.get(failed_id)
+    other_samples = {hsm_id: samples[hsm_id] for hsm_id in staying_ids if samples.get(hsm_id)}
+    if not own_samples or not other_samples:
+        return UnlistedCounts(doubt="CloudWatch has no key counts of these HSMs")
+    last = own_samples[-1]
+    samples_then = {
+        hsm_id: [sample for sample in values if last.at - ORDINARY.counts_span <= sample.at <= last.at + FRESH]
+        for hsm_id, values in {**other_samples, failed_id: own_samples}.items()
+        if any(last.at - FRESH <= sample.at <= last.at for sample in values)
+    }
+    if len(samples_then) > 1:
+        return compare_unlisted(problems, samples_then, (failed_id,), staying_ids, last.at)
+    lead = int(last.value - max(values[0].value for values in other_samples.values()))
+    surplus = {failed_id: lead} if lead > 0 else {}
+    return UnlistedCounts(surplus=surplus, doubt="no HSM that remains was counted before the failure")

@@ -1,0 +1,384 @@
+"""`hsm replace --repair` on the model's cluster, which knows what each HSM really holds."""
+
+import re
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+from support.model.timeline import DAY, HOUR, MINUTE
+from support.model.true_cluster import CRYPTO_USER, USERS, KeyCopy
+from support.model.walk import Scene, Setting, walking
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.errors import ExitCode
+
+KMS_KEY = "kek-90"
+
+
+class Incident:
+    """The first HSM of `orders` gets a fault. New HSMs are filled from the second."""
+
+    def __init__(self, walk, unlisted_owner):
+        scene = Scene(walk)
+        self.run = scene.run
+        self.machine = scene.machine
+        self.cloud = scene.cloud
+        self.cluster = scene.cluster
+        self.sleep = scene.cloud.timeline.sleep
+        self.faulty, *self.others = self.cluster.hsms
+        self.after_joining = lambda hsm_id: None
+        self.cloud.before_deletion = lambda *_: None
+        self.join_from_any_hsm = self.cluster.join
+        self.cluster.join = self._join_from_healthy_hsm
+        if unlisted_owner:
+            for hsm_id, hsm in self.cluster.hsms.items():
+                hsm.users[unlisted_owner] = CRYPTO_USER
+                hsm.keys[KMS_KEY] = KeyCopy(90, unlisted_owner)
+                self.cluster.record(hsm_id)
+            self.sleep(2 * HOUR)
+
+    def _join_from_healthy_hsm(self, hsm_id):
+        self.join_from_any_hsm(hsm_id)
+        source = self.cluster.hsms[self.others[-1]]
+        self.cluster.hsms[hsm_id].keys = dict(source.keys)
+        self.cluster.hsms[hsm_id].users = dict(source.users)
+        self.cluster.record(hsm_id)
+        self.after_joining(hsm_id)
+
+    def lose_key(self):
+        self.cluster.lose("kek-1", [self.faulty])
+        self.sleep(6 * MINUTE)
+
+    def die(self):
+        self.cluster.set_dead(self.faulty, is_dead=True)
+        self.sleep(6 * MINUTE)
+
+    def degrade(self):
+        self.cloud.set_state(self.cluster.cluster_id, self.faulty, HsmState.DEGRADED)
+
+    def leave_sole_copy(self, name):
+        self.cluster.lose(name, self.cluster.hsms.keys() - {self.faulty})
+
+    def repair(self, options=""):
+        return self.run(f"hsm replace {self.faulty} --repair --confirm 4d5e6f {options}")
+
+    def advice(self, line="sync check orders"):
+        return re.findall(r"next: hsmctl (.*)", self.run(line).out)
+
+    @property
+    def is_held(self):
+        return bool(self.run("sync hold list -o name").out)
+
+    def assert_repaired(self, ran):
+        assert ran.code == ExitCode.OK, ran.err
+        assert self.faulty not in self.cluster.hsms
+        assert len(self.cluster.hsms) == 3
+        assert not self.is_held
+
+    def assert_stopped(self, ran, why, *, bought):
+        assert ran.code == ExitCode.CONFLICT, ran.err
+        assert why in ran.err
+        assert self.faulty in self.cluster.hsms
+        assert len(self.cloud.purchases) == bought
+        assert not self.cloud.open_operations
+
+
+@contextmanager
+def incident_with(unlisted_owner="", **setting):
+    with walking(Setting(**{"reads_each_hsm": True, "is_late": True, "owners": (USERS, USERS), **setting})) as walk:
+        yield Incident(walk, unlisted_owner)
+
+
+@pytest.fixture
+def incident():
+    with incident_with() as started:
+        yield started
+
+
+@pytest.fixture
+def beside_kms():
+    with incident_with("kmsuser") as started:
+        yield started
+
+
+@pytest.mark.parametrize("fault", [Incident.lose_key, Incident.die, Incident.degrade])
+@pytest.mark.parametrize(
+    "setting",
+    [
+        {},
+        {"reads_each_hsm": False},
+        {"shares_state": True},
+        {"unlisted_owner": "kmsuser"},
+        {"unlisted_owner": "kmsuser", "changes_an_hour": 600},
+    ],
+    ids=str,
+)
+def test_the_first_advice_leads_to_a_healthy_cluster(fault, setting):
+    with incident_with(**setting) as incident:
+        fault(incident)
+        line = incident.advice()[0]
+        if "each-hsm" in line:
+            line = incident.advice(line)[0]
+        assert line.startswith(f"hsm replace {incident.faulty} --repair")
+        assert "--allow" not in line
+        incident.assert_repaired(incident.repair())
+        status = incident.run("status orders")
+        assert status.code == ExitCode.OK, status.out
+
+
+def test_the_only_hsm_is_replaced_without_an_override(incident):
+    incident.cluster.join = incident.join_from_any_hsm
+    for hsm_id in incident.others:
+        incident.cloud.start_deletion(incident.cluster.cluster_id, hsm_id)
+    incident.sleep(HOUR)
+    incident.die()
+    ran = incident.repair()
+    assert ran.code == ExitCode.OK, ran.err
+
+
+def test_a_healthy_hsm_is_refused(incident):
+    incident.assert_stopped(incident.repair(), "is not known to be faulty", bought=0)
+
+
+def test_an_hsm_that_only_the_host_misses_gets_a_probe(incident):
+    incident.cluster.hsms[incident.faulty].is_cut_off = True
+    incident.assert_stopped(incident.repair(), "net probe", bought=0)
+
+
+def test_probably_is_not_enough_to_buy():
+    with incident_with(reads_each_hsm=False) as incident:
+        incident.lose_key()
+        incident.assert_stopped(incident.repair("--wait-for-copy 0s"), "only probably", bought=0)
+
+
+def test_it_ends_early_if_aws_copies_the_key(incident):
+    incident.lose_key()
+    incident.cloud.timeline.later(3 * MINUTE, lambda: incident.cluster.repair("kek-1"))
+    ran = incident.repair()
+    assert "Done: every HSM has the key now" in ran.out, ran.err
+    assert not incident.cloud.purchases
+    assert not incident.is_held
+
+
+def test_the_wait_blocks_no_other_change(incident):
+    incident.lose_key()
+    codes = []
+    incident.cloud.timeline.later(MINUTE, lambda: codes.append(incident.run("cluster tag orders a=b").code))
+    incident.repair()
+    assert codes == [ExitCode.OK]
+
+
+@pytest.mark.parametrize("fault", [Incident.lose_key, Incident.die])
+@pytest.mark.parametrize("minutes", [1, 20])
+def test_it_uses_an_hsm_that_somebody_has_added(incident, fault, minutes):
+    fault(incident)
+    incident.run("sync check orders")
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
+    incident.sleep(minutes * MINUTE)
+    incident.assert_repaired(incident.repair())
+    assert not incident.cloud.purchases
+
+
+def test_an_hsm_that_is_added_in_another_az_during_the_wait_is_used(incident):
+    incident.lose_key()
+    incident.cloud.timeline.later(MINUTE, lambda: incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1b"))
+    incident.assert_stopped(incident.repair(), "the HSMs have changed", bought=0)
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_dead_hsm_beside_an_older_one_of_its_az_gets_a_new_one(incident):
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
+    incident.sleep(HOUR)
+    incident.die()
+    assert incident.repair().code == ExitCode.OK
+    assert len(incident.cluster.hsms) == 4
+
+
+def test_if_the_new_hsm_lacks_the_key_too_it_stops_and_later_goes_on(incident):
+    incident.lose_key()
+    incident.after_joining = lambda hsm_id: incident.cluster.lose("kek-1", [hsm_id])
+    incident.assert_stopped(incident.repair(), "the new HSM is billed too; the hold stays", bought=1)
+    incident.assert_stopped(incident.repair(), "the new HSM lacks a key too", bought=1)
+    *_, new_id = incident.cluster.hsms
+    assert "buys only one HSM" in incident.run(f"hsm replace {new_id} --repair --dry-run").err
+    assert incident.is_held
+    incident.cluster.repair("kek-1")
+    incident.sleep(6 * MINUTE)
+    incident.assert_repaired(incident.repair())
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_two_faulty_hsms_are_repaired_in_turn(incident, is_dead):
+    for hsm_id in (incident.faulty, incident.others[0]):
+        if is_dead:
+            incident.cluster.set_dead(hsm_id, is_dead=True)
+        else:
+            incident.cluster.lose("kek-1", [hsm_id])
+    incident.sleep(HOUR)
+    assert incident.repair().code == (ExitCode.OK if is_dead else ExitCode.PARTIAL)
+    incident.faulty = incident.others[0]
+    assert incident.advice()[0].startswith(f"hsm replace {incident.faulty} --repair")
+    incident.assert_repaired(incident.repair())
+
+
+@pytest.mark.parametrize(
+    ("name", "why"), [("kek-2", "lacks a key too"), ("cu_batch", "last copy"), (KMS_KEY, "would destroy 1 key")]
+)
+def test_a_last_copy_that_appears_after_the_purchase_stops_it(beside_kms, name, why):
+    beside_kms.lose_key()
+    beside_kms.after_joining = lambda _: beside_kms.leave_sole_copy(name)
+    beside_kms.assert_stopped(beside_kms.repair(), why, bought=1)
+
+
+def test_a_last_copy_that_appears_during_the_wait_stops_the_purchase(beside_kms):
+    beside_kms.lose_key()
+    beside_kms.cloud.timeline.later(MINUTE, lambda: beside_kms.leave_sole_copy(KMS_KEY))
+    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=0)
+
+
+@pytest.mark.parametrize(
+    "setting", [{"unlisted_owner": "cu_vault"}, {"unlisted_owner": "kmsuser", "reads_each_hsm": False}], ids=str
+)
+def test_keys_that_cannot_be_compared_refuse_it_before_the_purchase(setting):
+    with incident_with(**setting) as incident:
+        incident.lose_key()
+        incident.assert_stopped(incident.repair(), "has already missed a key", bought=0)
+        assert not any("--repair" in line for line in incident.advice())
+
+
+def test_a_missing_key_of_kms_could_hide_a_last_copy(beside_kms):
+    beside_kms.cluster.lose(KMS_KEY, [beside_kms.faulty])
+    beside_kms.lose_key()
+    beside_kms.assert_stopped(beside_kms.repair(), "has already missed a key", bought=0)
+    assert not any("--repair" in line for line in beside_kms.advice())
+
+
+@pytest.mark.parametrize("age", [0, 3 * HOUR, 40 * DAY])
+@pytest.mark.parametrize(("name", "why"), [("kek-2", "would destroy 1 key"), ("cu_batch", "counted more users")])
+def test_the_surplus_of_a_dead_hsm_never_ages_and_stops_only_the_deletion(incident, name, why, age):
+    incident.leave_sole_copy(name)
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
+    incident.sleep(age)
+    incident.assert_stopped(incident.repair(), why, bought=1)
+
+
+def test_a_dead_hsm_that_was_behind_stays_while_keys_are_unlisted(beside_kms):
+    beside_kms.lose_key()
+    beside_kms.die()
+    beside_kms.assert_stopped(beside_kms.repair(), "has already missed a key", bought=1)
+
+
+def test_the_override_keeps_its_meaning(beside_kms):
+    beside_kms.leave_sole_copy(KMS_KEY)
+    beside_kms.lose_key()
+    beside_kms.assert_repaired(beside_kms.repair("--allow-last-copy unused"))
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "why"),
+    [
+        (lambda incident: incident.cluster.alter("cu_pay", incident.others[0], password="new"), "rejected"),
+        (lambda incident: setattr(incident.cluster.hsms[incident.others[0]], "is_cut_off", True), "2 of 4 HSMs"),
+        (lambda incident: incident.cloud.obstacles.add("metrics denied"), "GetMetricData"),
+        (lambda incident: incident.run("sync hold set orders --reason audit"), "is on hold"),
+    ],
+    ids=["login", "network", "counts", "hold"],
+)
+def test_a_dead_hsm_excuses_nothing_else(incident, obstacle, why):
+    incident.die()
+    incident.degrade()
+    obstacle(incident)
+    incident.assert_stopped(incident.repair(), why, bought=1)
+
+
+def test_a_dead_hsm_that_returns_is_judged_anew(beside_kms):
+    def return_with_a_sole_key(_):
+        beside_kms.cluster.set_dead(beside_kms.faulty, is_dead=False)
+        beside_kms.leave_sole_copy(KMS_KEY)
+
+    beside_kms.die()
+    beside_kms.after_joining = return_with_a_sole_key
+    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_failure_that_the_plan_did_not_name_needs_a_new_plan(incident):
+    def fail(_):
+        incident.cluster.set_dead(incident.faulty, is_dead=True)
+        incident.degrade()
+
+    incident.lose_key()
+    incident.after_joining = fail
+    incident.assert_stopped(incident.repair(), "has failed meanwhile", bought=1)
+    incident.assert_repaired(incident.repair())
+
+
+def test_without_a_stored_password_a_dead_hsm_stays_until_a_check(incident):
+    incident.machine.context = replace(incident.machine.context, user="", crypto_users=(), password=None)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "no stored login", bought=1)
+    incident.run("sync check orders")
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_hold_for_the_key_is_named_and_released(incident):
+    incident.lose_key()
+    incident.run("sync check orders")
+    incident.run("sync hold set orders --reason ticket-7")
+    ran = incident.repair()
+    assert "(ticket-7)" in ran.err
+    incident.assert_repaired(ran)
+
+
+@pytest.mark.parametrize("earlier_losses", [[], ["kek-2"]])
+def test_an_earlier_hold_is_not_passed(incident, earlier_losses):
+    for label in earlier_losses:
+        incident.cluster.lose(label, incident.others[:1])
+    incident.run("sync check orders")
+    incident.run("sync hold set orders --reason audit")
+    incident.cluster.repair("kek-2")
+    incident.sleep(HOUR)
+    incident.lose_key()
+    incident.assert_stopped(incident.repair(), "is on hold", bought=0)
+
+
+def test_a_hold_that_takes_the_place_of_its_own_is_not_passed(incident):
+    def hold_anew(_):
+        incident.run("sync hold release orders --reason mine")
+        incident.run("sync hold set orders --reason stop")
+
+    incident.lose_key()
+    incident.after_joining = hold_anew
+    incident.assert_stopped(incident.repair(), "is on hold", bought=1)
+
+
+def test_one_incident_has_one_deadline_and_a_proof_lasts(incident):
+    def deadline():
+        return re.search(r"wait until (\S+) UTC", incident.repair("--dry-run").out)[1]
+
+    incident.lose_key()
+    first = deadline()
+    incident.sleep(2 * MINUTE)
+    assert "probably" not in incident.run("sync check orders").out
+    assert "probably" not in incident.run("status orders").out
+    incident.cluster.lose("kek-2", [incident.faulty])
+    assert deadline() == first
+
+
+def test_each_single_command_has_a_next_step_and_is_not_advised_again(incident, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "case.json").write_text("of last year")
+    incident.lose_key()
+    repair, evidence = incident.advice()
+    for line in (evidence, "sync hold set orders --reason x", "sync hold release orders --reason x"):
+        (check,) = incident.advice(line)
+        assert incident.advice(check) == [repair]
+    assert (tmp_path / "case-2.json").exists()
+
+
+def test_a_script_finds_every_action(incident):
+    incident.lose_key()
+    (finding,) = incident.run("sync check orders -o json").document["data"]["findings"]
+    actions = {step["action"] for step in finding["next_steps"]}
+    assert actions == {"hold", "wait", "evidence", "replace", "release", "check"}
