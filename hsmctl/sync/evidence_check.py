@@ -89,7 +89,7 @@ from hsmctl.sync.rules.next_steps import with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
-from hsmctl.sync.second_listing import CopyWait
+from hsmctl.sync.second_listing import CopyWait, has_just_deleted_key
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
 if TYPE_CHECKING:
@@ -238,8 +238,8 @@ class EvidenceChecks(Service):
     ) -> CopyWait:
         """Return the rule for whether a listing waits for a key that is not on every HSM.
 
-        It waits only if the previous check does not tell the key's age and the key counts keep changing, because only
-        on such a busy cluster is the key likely to be new.
+        It waits for a key of unknown age if the counts keep changing, because the key is then likely to be new. And it
+        waits while hsmctl's own deletion of a key may be on its way to the other HSMs.
         """
         previous_listing = last_key_digests(evidence, memory)
 
@@ -254,10 +254,11 @@ class EvidenceChecks(Service):
                 return False
             return keeps_changing(samples.values())
 
+        is_deleting = cache(partial(has_just_deleted_key, self.connection, evidence.cluster_id))
+
         def is_needed_for(key: ReportedKey) -> bool:
-            if previous_listing and previous_listing.tells_age_of(key, self.clock.now()):
-                return False
-            return is_busy()
+            has_known_age = previous_listing and previous_listing.tells_age_of(key, self.clock.now())
+            return (not has_known_age and is_busy()) or is_deleting()
 
         return CopyWait(is_needed_for, deadline)
 

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import HsmctlError, Unreachable
@@ -25,6 +26,8 @@ _logger = logging.getLogger(__name__)
 _PAUSE_SECONDS = 3.0
 _MOST_SINGLE_KEYS = 20
 """Up to this many keys are queried one by one; if more differ, all keys are listed again."""
+_DELETE_KEY = "delete-key"
+"""The step, as the journal names it."""
 _COPY_SECONDS = 40.0
 """The longest wait for keys that may be new. It also delays the report of a lost key."""
 
@@ -43,6 +46,22 @@ class CopyWait:
         if self.deadline is None:
             return now + _COPY_SECONDS
         return min(now + _COPY_SECONDS, (now + self.deadline) / 2)
+
+
+def has_just_deleted_key(connection: Connection, cluster_id: str) -> bool:
+    """Return whether the journal shows that a key of the cluster was deleted in the last minute."""
+    try:
+        operations = connection.operations.current()
+    except HsmctlError as error:
+        _logger.info("the journal was not read: %s", error)
+        return False
+    since = connection.clock.now() - timedelta(minutes=1)
+    return any(
+        record.step.action == _DELETE_KEY and record.changed
+        for operation in operations
+        if operation.target == cluster_id and operation.updated_at and operation.updated_at >= since
+        for record in operation.steps
+    )
 
 
 def refresh_differing_keys(

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.slow
 
 SCHEDULED = (CRON_LINE, *NAGIOS_LINES, EXPORTER, "status --all")
 JOBS = (
+    "hsm add --update-clients",
     "key generate aes --label data",
     "key generate ec --label signer",
     "user create billing --role crypto-user",
@@ -34,7 +35,6 @@ JOBS = (
     "kms key disable receipts",
     "kms key enable receipts",
     "client configure --all",
-    "hsm add --update-clients",
     "hsm remove {hsm} --update-clients --confirm {end}",
     "cluster modify --retention 60 --confirm {end}",
 )

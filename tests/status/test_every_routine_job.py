@@ -71,6 +71,8 @@ SHORT_FORM = {
     Monitors.ON_THE_SAME_MACHINE: "^(remove an HSM|park without a setting)$",
     Monitors.WITHOUT_SHARED_STATE: "^(add an HSM|delete a key|change passwords)$",
 }
+NEED_THE_JOURNAL = {("delete a key on slow HSMs", Monitors.WITHOUT_SHARED_STATE)}
+"""Nothing else tells a deletion that is on its way from a loss."""
 SCENES = [
     *(
         pytest.param(job, monitors, False, id=f"{job}, {monitors}")
@@ -82,6 +84,7 @@ SCENES = [
         pytest.param(job, monitors, True, id=f"{job}, {monitors}, thorough", marks=pytest.mark.slow)
         for monitors in Monitors
         for job in JOBS
+        if (job.name, monitors) not in NEED_THE_JOURNAL
     ),
 ]
 

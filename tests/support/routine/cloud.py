@@ -54,7 +54,8 @@ class Members:
 
     def record(self) -> None:
         self.contents.other_keys = tuple(
-            replace(key, coverage="full", owners=key.owners or {"kmsuser": "full"}) for key in self.contents.other_keys
+            key if key.owners else replace(key, coverage="full", owners={"kmsuser": "full"})
+            for key in self.contents.other_keys
         )
         items = self._present_items()
         for hsm_id, hsm in self.hsms.items():

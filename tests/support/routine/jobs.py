@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from support.changes import scenes
@@ -67,6 +68,26 @@ def application_creates_key(world: RoutineWorld) -> None:
 
 def application_deletes_key(world: RoutineWorld) -> None:
     world.contents.token.pop()
+
+
+def deletions_take_time(world: RoutineWorld) -> None:
+    """A key that is deleted through the library stays on another HSM for ten seconds."""
+    contents = world.contents
+    open_token = world.tokens.token_for
+
+    def token_for(*arguments):
+        token = open_token(*arguments)
+        destroy_at_once = token.objects.destroy
+
+        def destroy(key) -> None:
+            destroy_at_once(key)
+            world.plane.timeline.later(10, partial(setattr, contents, "other_keys", contents.other_keys))
+            contents.other_keys += (replace(contents.report(key), coverage="inconsistent"),)
+
+        token.objects.destroy = destroy
+        return token
+
+    world.tokens.token_for = token_for
 
 
 def kms_changes_its_password(world: RoutineWorld) -> None:
@@ -149,6 +170,7 @@ KEY_JOBS = (
     Job("rotate to a new label", ("key rotate data --label new --disable-old",)),
     Job("rotate under one label", ("key rotate data --rename-old old",)),
     Job("delete a key", (DELETE_KEY,), ("key disable data", scenes.eight_days)),
+    Job("delete a key on slow HSMs", (f"{DELETE_KEY} --now retired",), (deletions_take_time,)),
     Job("an application's key comes and goes", (application_creates_key, ten_minutes, application_deletes_key)),
 )
 ACCESS_JOBS = (
