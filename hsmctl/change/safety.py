@@ -26,7 +26,7 @@ from hsmctl.change.rules.interlock import (
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_checks import SHOWS_LOSS
-from hsmctl.change.rules.precondition import ENDS_OPERATION
+from hsmctl.change.rules.precondition import ENDS_OPERATION, WAITS_FOR
 
 _logger = logging.getLogger(__name__)
 
@@ -149,7 +149,9 @@ class OperationChecks:
         own_checks = self._with_reader(record.step.preconditions)
         if record.step.effect is Effect.WAIT:
             return own_checks
-        guards = (guard for guard, last_step in self._guards if _is_due(guard, record.number, last_step))
+        guards = [guard for guard, last_step in self._guards if _is_due(guard, record.number, last_step)]
+        if any(WAITS_FOR in check.inputs for check in own_checks):  # a hold can be set meanwhile
+            own_checks += guards
         return [*guards, *self._plan_checks, *own_checks]
 
     def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:

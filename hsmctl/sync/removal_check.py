@@ -180,7 +180,7 @@ class RemovalCheck(Service):
                 if is_late:
                     failure = guard.risks.failure or "CloudWatch has no new key counts"
                     guard = replace(guard, risks=replace(guard.risks, failure=failure))
-                return guard.check(inputs, terms)
+                return guard.check_deletion(inputs, terms)
             self.clock.sleep(max(1.0, self.connection.poll_interval))
             self.use(SafetyChecks).await_counts(cluster, began if is_late else self.clock.now())
             cluster = self.account.cluster(cluster.cluster_id)

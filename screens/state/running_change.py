@@ -14,7 +14,15 @@ from hsmctl.screens.state.step_counter import position_text
 
 from hsmctl.base.command import Command, commands_in
 from hsmctl.base.errors import HsmctlError
-from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
+from hsmctl.change.rules.event import (
+    ENDED_EARLY,
+    Event,
+    OperationFinished,
+    OperationStarted,
+    StepDone,
+    StepProgress,
+    StepStarted,
+)
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
 
@@ -54,6 +62,8 @@ class RunningChange:
     @property
     def title(self) -> str:
         """Return the plan's title, with the cluster's name in the place of its id."""
+        if ENDED_EARLY in self.results:
+            return self.results[ENDED_EARLY]
         if self.plan.cluster_id and self.cluster_name:
             return self.plan.title.replace(self.plan.cluster_id, self.cluster_name)
         return self.plan.title

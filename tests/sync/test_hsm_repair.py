@@ -322,6 +322,42 @@ def test_without_a_stored_password_a_dead_hsm_stays_until_a_check(incident):
     incident.assert_repaired(incident.repair())
 
 
+def test_a_dead_hsm_stays_if_its_replacement_dies_too(incident):
+    def die(hsm_id):
+        incident.cluster.set_dead(hsm_id, is_dead=True)
+
+    incident.die()
+    incident.after_joining = die
+    incident.assert_stopped(incident.repair(), "deleted nothing", bought=1)
+    incident.sleep(6 * MINUTE)
+    incident.assert_stopped(incident.repair(), "buys only one HSM", bought=1)
+
+
+def test_if_all_hsms_are_dead_two_must_work_before_one_is_deleted(incident):
+    for hsm_id in incident.others:
+        incident.cluster.set_dead(hsm_id, is_dead=True)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "too few HSMs work", bought=1)
+    assert incident.advice("status orders")[0].startswith(f"hsm replace {incident.others[0]} --repair")
+
+
+def test_a_hold_that_is_set_during_the_last_check_stops_it():
+    def hold():
+        incident.run("sync hold release orders --reason mine")
+        incident.run("sync hold set orders --reason stop")
+
+    with incident_with("kmsuser", is_late=False) as incident:
+        incident.lose_key()
+        incident.after_joining = lambda _: incident.cloud.timeline.later(MINUTE, hold)
+        incident.assert_stopped(incident.repair(), "is on hold", bought=1)
+
+
+def test_it_stops_if_the_counts_can_hide_more_than_was_confirmed(beside_kms):
+    beside_kms.lose_key()
+    beside_kms.cloud.timeline.later(MINUTE, lambda: beside_kms.cluster.keep_busy(600))
+    beside_kms.assert_stopped(beside_kms.repair("--wait-for-copy 30m"), "can now hide", bought=0)
+
+
 def test_a_hold_for_the_key_is_named_and_released(incident):
     incident.lose_key()
     incident.run("sync check orders")

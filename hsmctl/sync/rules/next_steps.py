@@ -597,6 +597,10 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
     is_replaced = has_enough_hsms and bool(bought_ids & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
+    if bought_ids & remaining_ids and not add.done:
+        for other in situation.failed_hsms:
+            if not replacement_ids(other, situation):
+                return failed_hsm_steps(other, situation)
     if bought_ids and not add.done:
         return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
     is_checked = add.done and situation.were_checked(remaining_hsms)

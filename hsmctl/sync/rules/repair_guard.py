@@ -80,8 +80,21 @@ class RepairGuard:
             hidden_keys=2 * (self._unlisted.smallest - 1) if self._counts_kms_keys else None,
         )
 
+    def check_deletion(self, inputs: LastCopyInputs, terms: RepairTerms) -> Precondition:
+        """Return the result just before the deletion, when the replacement must work."""
+        check = self.check(inputs, terms)
+        status = Command("status", cluster=self.evidence.cluster_id)
+        refused = replace(
+            check, problem="too few HSMs work", holds=False, unknown=False, waiver="", waived="", fix=status
+        )
+        if not self._new_ids(terms):
+            return replace(refused, why="the new HSM has failed, or is gone")
+        if len(self._staying_ids) < 2 and len(self.faulty.situation.failed_hsms) > 1:
+            return replace(refused, why="another failed HSM needs its replacement first")
+        return check
+
     def check(self, inputs: LastCopyInputs, terms: RepairTerms) -> Precondition:
-        """Return the precondition of the deletion."""
+        """Return whether the keys and users allow the deletion."""
         cluster_id = self.evidence.cluster_id
         copies = tuple(dict.fromkeys(self._copies_at_risk()))
         risks = replace(self.risks, copies=copies, failure=self.risks.failure or self._why_not_compared())
