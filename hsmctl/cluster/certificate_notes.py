@@ -154,7 +154,7 @@ class CertificateNotes(Service):
             # A library without certificate storage lists no certificate, whatever the cluster has.
             saw_all = is_whole and (bool(current_certificates) or token.stores_certificates)
             merged = merged_certificates(earlier, current_certificates, {user} if saw_all else ())
-            # Whether crypto users see each other's certificates is not documented, but a deleted one is gone for all.
+            # All crypto users see the same certificates, so a deleted one is gone for all.
             removed_digests = {old.sha256 for old in earlier_certificates if old.part == user}
             if deleted and deleted.material:
                 removed_digests.add(deleted.material.digest.hex())

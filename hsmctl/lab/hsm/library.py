@@ -157,8 +157,8 @@ class EmulatedLibrary:
         self._forms: dict[int, ClassAndKeyType] = {}
         self._quorums: dict[int, KeyQuorum] = {}
         self._search_results: dict[int, list[int]] = {}
-        self._foreign_public_keys: dict[int, set[int]] = {}
-        """By slot: the public keys of other users that it has found."""
+        self._foreign_objects: dict[int, set[int]] = {}
+        """By slot: the public keys and certificates of other users that it has found."""
         self._operations: dict[tuple[int, str], _Operation] = {}
         self._generated_in: dict[int, int] = {}
         """The session of each generated session key, by its handle."""
@@ -239,7 +239,7 @@ class EmulatedLibrary:
             self._forms,
             self._quorums,
             self._search_results,
-            self._foreign_public_keys,
+            self._foreign_objects,
             self._operations,
         ):
             cache.clear()
@@ -284,16 +284,16 @@ class EmulatedLibrary:
             self._softhsm.call("C_CreateObject", session, template, made)
 
     def _destroy(self, session: int, handle: int) -> None:
-        """Emulate C_DestroyObject. Only the owner can destroy a key.
+        """Emulate C_DestroyObject. Only the owner can destroy a key, but every user a certificate.
 
         So it refuses another user's public key, and the copy that stands for a shared key in this user's token, which
         has CKA_SHARED.
         """
-        if handle in self._foreign_public_keys.get(self._slot_by_session.get(session, 0), ()):
-            raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
         is_certificate = self._class_and_key_type(session, handle).object_class == CERTIFICATE
         if is_certificate:
             self._apply_rate_limit(_WRITES_PER_SECOND, EmulatedCkr.FUNCTION_FAILED)
+        elif handle in self._foreign_objects.get(self._slot_by_session.get(session, 0), ()):
+            raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)  # UNCONFIRMED: the return value
         elif self._softhsm.read(session, handle, CKA_SHARED) == SHARED:
             raise CallFailed(EmulatedCkr.ACTION_PROHIBITED)
         self._softhsm.call("C_DestroyObject", session, handle)
@@ -317,7 +317,7 @@ class EmulatedLibrary:
             self._apply_rate_limit(_READS_PER_SECOND, EmulatedCkr.DEVICE_ERROR)
         slot = self._slot_by_session.get(session, 0)
         # Searches try the remembered handles of the user's own token first, which is faster than SoftHSM.
-        if handle not in self._foreign_public_keys.get(slot, ()):
+        if handle not in self._foreign_objects.get(slot, ()):
             self._objects.remember(slot, handle)
         fields = words(address, 3 * count)
         requested = tuple(fields[::3])
@@ -355,15 +355,25 @@ class EmulatedLibrary:
         self._log_certificate("SetAttributeValues", handle, attributes=attributes)
 
     def _begin_search(self, session: int, address: int, count: int) -> None:
-        """Emulate C_FindObjectsInit. As on CloudHSM, the results include the public keys of other users."""
+        """Emulate C_FindObjectsInit. As on CloudHSM, it also finds the public keys and certificates of other users."""
         template = template_at(address, count)
         if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
             raise CallFailed(EmulatedCkr.TEMPLATE_INCONSISTENT)
         self._search_results[session] = self._find(session, template)
-        if ClassAndKeyType.from_template(template).object_class in (None, PUBLIC) and template.get(Cka.TOKEN) != NO:
-            foreign = self._public_keys_of_others(session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES})
-            self._foreign_public_keys.setdefault(self._slot_by_session[session], set()).update(foreign)
-            self._search_results[session] += foreign
+        if template.get(Cka.TOKEN) == NO:
+            return
+        slot = self._slot_by_session[session]
+        object_class = ClassAndKeyType.from_template(template).object_class
+        foreign = []
+        if object_class in (None, PUBLIC):
+            foreign += self._public_keys_of_others(
+                session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES}
+            )
+        if object_class in (None, CERTIFICATE):
+            for other_session in self._others(slot):
+                foreign += self._find(other_session, {**template, Cka.CLASS: pack_ulongs(CERTIFICATE), Cka.TOKEN: YES})
+        self._foreign_objects.setdefault(slot, set()).update(foreign)
+        self._search_results[session] += foreign
 
     def _find(self, session: int, template: dict[int, bytes]) -> list[int]:
         """Return the handles of the matching objects in the token of the session's user.

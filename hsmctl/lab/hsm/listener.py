@@ -28,6 +28,7 @@ from hsmctl.lab.client.host_of_connection import host_of_connection
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import ClientConnection
+from hsmctl.lab.hsm.library_templates import CERTIFICATE
 from hsmctl.lab.hsm.policy import Enforcement
 from hsmctl.lab.network.packet_filter import block_clients, lab_address, unblock_clients
 
@@ -248,11 +249,14 @@ class _ConnectionHandler:
 
         def run(module: Module, session: ModuleSession, arguments: Mapping[str, Any]) -> Mapping[str, object]:
             check(arguments)
-            call = self._node.begin(self._client.user, destroys=destroys, rewrites=rewrites)
+            users = [self._client.user]
+            if (arguments.get("key") or {}).get("class") == CERTIFICATE:  # it lies in the token of whoever stored it
+                users = list(self._node.record.tokens)
+            calls = [self._node.begin(user, destroys=destroys, rewrites=rewrites) for user in users]
             try:
                 return operation(module, session, arguments)
             finally:
-                self._last_report_number = self._node.finish(call)
+                self._last_report_number = max(map(self._node.finish, calls))
 
         return run
 
