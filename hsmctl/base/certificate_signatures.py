@@ -57,7 +57,7 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
     from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 
     try:
-        if certificate.issuer != issuer.subject:
+        if issuer_of(certificate) != subject_of(issuer):
             return False
         key = issuer.public_key()
         signed = (certificate.signature, certificate.tbs_certificate_bytes)
@@ -83,3 +83,32 @@ def weak_hash(certificate: x509.Certificate) -> str:
     except UnsupportedAlgorithm:
         return ""
     return _WEAK_HASHES.get(digest.name, "") if digest else ""
+
+
+def subject_of(certificate: x509.Certificate) -> x509.Name:
+    """Return the subject, also if it has Latin-1 in a T61String, as older CAs wrote it."""
+    try:
+        return certificate.subject
+    except ValueError:
+        return _legacy_name(certificate, "subject")
+
+
+def issuer_of(certificate: x509.Certificate) -> x509.Name:
+    """Return the issuer, like `subject_of`."""
+    try:
+        return certificate.issuer
+    except ValueError:
+        return _legacy_name(certificate, "issuer")
+
+
+def _legacy_name(certificate: x509.Certificate, field: str) -> x509.Name:
+    """Decode a name for showing and comparing. Encoding the result gives other bytes."""
+    from asn1crypto.x509 import TbsCertificate
+    from cryptography import x509
+
+    return x509.Name(
+        x509.RelativeDistinguishedName(
+            x509.NameAttribute(x509.ObjectIdentifier(part["type"].dotted), part["value"].native) for part in parts
+        )
+        for parts in TbsCertificate.load(certificate.tbs_certificate_bytes)[field].chosen
+    )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
+import warnings
 from typing import TextIO
 
 from hsmctl.base.secret import redact
@@ -55,4 +56,6 @@ def configure(verbosity: int, stream: TextIO) -> None:
     root.setLevel(logging.WARNING)
     # Its warnings about a full connection pool only say that a connection is not reused.
     logging.getLogger("urllib3.connectionpool").setLevel(logging.ERROR)
+    # `cryptography` warns about certificates that are in wide use: keytool's C=Unknown, and the serial number 0.
+    warnings.filterwarnings("ignore", "Attribute's length must be|Country names should be|Parsed a .*serial number")
     logging.getLogger("hsmctl").setLevel(_LEVELS_BY_VERBOSITY[min(verbosity, 2)])

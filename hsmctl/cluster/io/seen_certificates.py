@@ -14,6 +14,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.state.rules.certificates import SeenCertificate
 
 _PARSE_ERRORS = (KeyError, TypeError, ValueError, x509.InvalidVersion)
@@ -52,8 +53,8 @@ def _summarize(certificate: x509.Certificate, name: str, part: str) -> SeenCerti
     return SeenCertificate(
         name=name,
         part=part,
-        subject=certificate.subject.rfc4514_string(),
-        issuer=certificate.issuer.rfc4514_string(),
+        subject=subject_of(certificate).rfc4514_string(),
+        issuer=issuer_of(certificate).rfc4514_string(),
         not_before=certificate.not_valid_before_utc,
         not_after=certificate.not_valid_after_utc,
         sha256=digest,

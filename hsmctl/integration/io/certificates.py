@@ -13,6 +13,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.command import Blank
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding
@@ -120,7 +121,7 @@ def _to_pem(*certificates: x509.Certificate) -> str:
 def _to_service_certificate(certificate: x509.Certificate) -> ServiceCertificate:
     return ServiceCertificate(
         pem=_to_pem(certificate),
-        subject=certificate.subject.rfc4514_string(),
+        subject=subject_of(certificate).rfc4514_string(),
         public_key=certificate.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode(),
         names=tuple(str(name.value) for name in extension(certificate, x509.SubjectAlternativeName) or ()),
         not_before=certificate.not_valid_before_utc,

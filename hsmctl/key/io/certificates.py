@@ -15,6 +15,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
+from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import issue_certificate, parse_csr
@@ -96,8 +97,8 @@ def certificate_facts(der: bytes) -> CertificateFacts:
     """
     try:
         certificate = x509.load_der_x509_certificate(der)
-        subject = certificate.subject.rfc4514_string()
-        issuer = certificate.issuer.rfc4514_string()
+        subject = subject_of(certificate).rfc4514_string()
+        issuer = issuer_of(certificate).rfc4514_string()
     except (KeyError, TypeError, ValueError, x509.InvalidVersion) as error:
         raise UsageError(
             "cannot read the certificate", str(error), Command("key cert list", cluster=SAME_CLUSTER)
@@ -187,6 +188,6 @@ def load_cluster_ca(public: bytes, anchor: str, now: datetime) -> x509.Certifica
     """
     issuer = check_anchor(anchor, now)
     if public and serialization.load_der_public_key(public) != issuer.public_key():
-        what = f"the CA certificate {issuer.subject.rfc4514_string()}"
+        what = f"the CA certificate {subject_of(issuer).rfc4514_string()}"
         raise Conflict(what, "it does not match the CA's key", "give the certificate of this key")
     return issuer

@@ -13,7 +13,7 @@ from datetime import datetime
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by
+from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, issuer_of, subject_of
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import extension, is_authority
 
@@ -54,7 +54,7 @@ class CertificateChain:
         """The name of the missing issuer at which the chain breaks off; empty if it ends in a root."""
         if is_root(self.path[-1]):
             return ""
-        return printable(self.path[-1].issuer.rfc4514_string())
+        return printable(issuer_of(self.path[-1]).rfc4514_string())
 
     def fault(self, now: datetime, new_levels: int = 0) -> str:
         """Return why clients would reject the chain; empty if no reason is found.
@@ -71,7 +71,7 @@ class CertificateChain:
                 leaf certificate, 2 if it is about to issue a CA certificate.
         """
         top = self.path[-1]
-        if self.missing_issuer and any(certificate.subject == top.issuer for certificate in self.unused):
+        if self.missing_issuer and any(subject_of(certificate) == issuer_of(top) for certificate in self.unused):
             return f"{_name(top)} was not signed by the key of the given {self.missing_issuer}"
         # `issuer` is `self.path[index + 1]`, so `self.path[index]` is the certificate that it has signed.
         for index, issuer in enumerate(self.path[1:]):
@@ -90,7 +90,7 @@ class CertificateChain:
             if not is_ca or (usage and not usage.key_cert_sign):
                 return f"the issuer {_name(issuer)} is not a CA certificate"
             # Self-issued certificates do not count towards a path length.
-            depth = new_levels + sum(ca.subject != ca.issuer for ca in self.path[1 : index + 1])
+            depth = new_levels + sum(subject_of(ca) != issuer_of(ca) for ca in self.path[1 : index + 1])
             if constraints and constraints.path_length is not None and depth > constraints.path_length:
                 return (
                     f"the issuer {_name(issuer)} permits {constraints.path_length} levels of CAs below it, not {depth}"
@@ -133,4 +133,4 @@ def _is_valid(certificate: x509.Certificate, now: datetime) -> bool:
 
 
 def _name(certificate: x509.Certificate) -> str:
-    return printable(certificate.subject.rfc4514_string())
+    return printable(subject_of(certificate).rfc4514_string())

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.alternative_names import name_text
 from hsmctl.key.io.certificates import extension
@@ -31,7 +32,7 @@ def constraint_violations(
     """Yield what the CAs forbid. `authorities` begins with the issuer; each also restricts the CAs before it."""
     names = _constrained_names(subject, alternative_names, is_ca=CertificateProfile.CA in purposes)
     for authority in authorities:
-        issuer = printable(authority.subject.rfc4514_string())
+        issuer = printable(subject_of(authority).rfc4514_string())
         if constraints := extension(authority, x509.NameConstraints):
             for name in names:
                 if not _is_permitted(name, constraints):
@@ -39,9 +40,9 @@ def constraint_violations(
         for purpose in purposes:
             if not _permits_purpose(authority, purpose):
                 yield f"the extended key usage of {issuer} does not permit {purpose} certificates"
-        if authority.subject != authority.issuer:
+        if subject_of(authority) != issuer_of(authority):
             own_names = extension(authority, x509.SubjectAlternativeName) or ()
-            names += _constrained_names(authority.subject, own_names, is_ca=True)
+            names += _constrained_names(subject_of(authority), own_names, is_ca=True)
 
 
 def _permits_purpose(authority: x509.Certificate, purpose: CertificateProfile) -> bool:

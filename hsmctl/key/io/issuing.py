@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
-from hsmctl.base.certificate_signatures import extensions_fault
+from hsmctl.base.certificate_signatures import extensions_fault, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import printable
@@ -166,7 +166,7 @@ def _issuer_warnings(authorities: CertificateChain, end: datetime) -> Iterator[s
     for authority in authorities.path:
         if authority.not_valid_after_utc < end:
             yield (
-                f"the issuer {printable(authority.subject.rfc4514_string())} expires earlier, on "
+                f"the issuer {printable(subject_of(authority).rfc4514_string())} expires earlier, on "
                 f"{authority.not_valid_after_utc:%Y-%m-%d}; clients then refuse the certificate unless that is renewed"
             )
 
@@ -221,7 +221,12 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
 
 
 def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: datetime) -> None:
-    what = f"cannot issue with the certificate {issuer.subject.rfc4514_string()}"
+    what = f"cannot issue with the certificate {subject_of(issuer).rfc4514_string()}"
+    try:
+        issuer.subject.public_bytes()
+    except ValueError as error:
+        why = "its name is a T61String, which hsmctl cannot repeat byte for byte as the issuer"
+        raise Conflict(what, why, "issue with OpenSSL, or have that certificate issued again in UTF-8") from error
     if fault := extensions_fault(issuer):
         raise Conflict(what, fault, "have that certificate issued again")
     constraints = extension(issuer, x509.BasicConstraints)

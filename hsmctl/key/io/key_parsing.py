@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.key.io.certificates import certified_key
@@ -87,19 +88,20 @@ def parse_certificate(der: bytes) -> Imported:
 
 
 def _import_certificate(certificate: x509.Certificate) -> Imported:
-    from asn1crypto import core
+    from asn1crypto.x509 import TbsCertificate
 
+    fields = TbsCertificate.load(certificate.tbs_certificate_bytes)
     template: Values = {
         "class": 1,
         "certificate_type": 0,
         "value": certificate.public_bytes(Encoding.DER),
-        "subject": certificate.subject.public_bytes(),
-        "issuer": certificate.issuer.public_bytes(),
-        "serial_number": core.Integer(certificate.serial_number).dump(),
+        "subject": fields["subject"].dump(),
+        "issuer": fields["issuer"].dump(),
+        "serial_number": fields["serial_number"].dump(),
     }
     return Imported(
         object_class=ObjectClass.CERTIFICATE,
-        says=certificate.subject.rfc4514_string(),
+        says=subject_of(certificate).rfc4514_string(),
         template=template,
         public_key=certified_key(certificate.public_bytes(Encoding.DER)),
     )

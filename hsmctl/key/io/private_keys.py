@@ -66,6 +66,13 @@ def open_pkcs12(data: bytes, passphrase: Callable[[], Secret]) -> list[FilePart]
         parts.append(
             FilePart(Content.PRIVATE, store.key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()))
         )
+    if not parts:
+        why = "it holds no private key or certificate, and hsmctl cannot read secret keys, such as AES, from it"
+        raise UsageError(
+            "cannot import from the PKCS#12 keystore",
+            why,
+            "save the key's bytes in a file, and import that with --kind aes or --kind generic",
+        )
     return parts
 
 

@@ -6,6 +6,7 @@ file that can be read in two ways is refused until the operator gives --encoding
 
 from __future__ import annotations
 
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
@@ -24,7 +25,7 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
     Args:
         encoding: "raw" takes every byte; "text" takes the text without final newlines; "hex" and "base64" decode it.
             "auto" takes the file as raw unless it is at least four characters of printable ASCII, whose encoding is
-            then detected.
+            then detected, or a line of other text, which is refused.
         lengths: The lengths in bytes that the key's type allows; empty for any.
     """
     if encoding == "raw":
@@ -36,6 +37,8 @@ def secret_bytes(data: bytes, encoding: str, lengths: Sequence[int] = ()) -> byt
         is_text = text.isascii() and "".join(text.split()).isprintable() and len(text) >= 4
         if is_text:
             return _detect_and_decode(data, text, lengths)
+        if _is_line_of_text(data):
+            raise _padded_text_error()
         return data
     secret = from_hex(text) if encoding == "hex" else from_base64(text)
     if not secret:
@@ -86,6 +89,18 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
         why = f"the file could be {encoding} for {len(decoded)} bytes, or a key of {len(text)} characters"
         raise UsageError("which encoding?", why, f"--encoding {encoding}, or --encoding text")
     if not nothing_stripped:
-        why = "the file is text with a newline, spaces or a byte-order mark, which may not be part of the key"
-        raise UsageError("which encoding?", why, "--encoding text to strip them, or --encoding raw to use every byte")
+        raise _padded_text_error()
     return data
+
+
+def _is_line_of_text(data: bytes) -> bool:
+    """Recognize what an editor has saved, also in Latin-1. Of random bytes, about half are no UTF-8."""
+    text = text_of(data)
+    characters = "".join(text.split())
+    is_legible = characters.isprintable() and 5 * characters.count("\N{REPLACEMENT CHARACTER}") < len(characters)
+    return is_legible and (text != text.strip() or data.startswith(BOM_UTF8))
+
+
+def _padded_text_error() -> UsageError:
+    why = "the file is text with a newline, spaces or a byte-order mark, which may not be part of the key"
+    return UsageError("which encoding?", why, "--encoding text to strip them, or --encoding raw to use every byte")
