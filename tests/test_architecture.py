@@ -35,6 +35,9 @@ def test_start_up_imports_no_slow_package(arguments: list[str]) -> None:
         ),
         pytest.param(r'get_partition_for_region|"aws-(cn|us-gov)|"arn:aws:', "aws/partition.py", id="partitions"),
         pytest.param(r"and [{][^}]*[}] more", "base/text_format.py", id="and N more"),
+        pytest.param(
+            r"([(,=]|in|or|from|return) ?(missing_key_)?label_conflicts[(]", "key/creating/labels.py", id="labels"
+        ),
         # The agent must list keys on hosts that have only the standard library.
         pytest.param(r"len[(].*[)] < 0x80|bytes[(][[].*len[(].*[]][)] [+]", "agent/object_reader.py", id="DER by hand"),
     ],

@@ -251,6 +251,8 @@ class ObjectReader:
             entry["pair_hint"] = hint["digest"]
         if fingerprint_parts and not (values["id"] or values["label"]) and (check_value := _check_value(values)):
             entry["search_value"] = check_value["digest"]
+        if values["value"]:  # only a certificate has it
+            entry["der"] = values["value"].hex()
         return entry
 
     def _fill_buffer(self, handle: int) -> bool:

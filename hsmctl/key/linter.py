@@ -45,6 +45,7 @@ class KeyLinter(Service):
             births=origins,
             user=all_keys.inventory.user.lower(),
             gap=all_keys.gap,
+            lacks_certificates=bool(all_keys.token_failure),
             scope=all_keys.scope,
         )
         # There are no reports for a token that is no cluster. `beyond` holds the rules that do not apply.

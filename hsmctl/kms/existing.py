@@ -11,7 +11,6 @@ from hsmctl.base.errors import AlreadyExists, UsageError
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.connection import Service
-from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.key_import import ImportSource
@@ -20,6 +19,7 @@ from hsmctl.kms.rules.importable import key_spec, key_usage
 from hsmctl.kms.rules.key import KmsKey, KmsKeyState, NewKmsKey
 from hsmctl.kms.rules.store import store_command
 from hsmctl.kms.store_checks import StoreChecks
+from hsmctl.token.rules.key_record import key_inputs
 
 
 class ExistingInKms(Service):

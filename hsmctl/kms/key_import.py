@@ -26,7 +26,6 @@ from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.connection import Service
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.rules.change_steps import key_inputs, key_of_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
 from hsmctl.kms.keys import KEY_ID, KmsKeyInputs, KmsKeys, check_state, key_id_of, wait_step
@@ -39,6 +38,7 @@ from hsmctl.token.key_search import pair_of
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import oaep_hash

@@ -19,7 +19,7 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass
 from hsmctl.token.rules.key_data import Template
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, aliased_keys, choose, needs_other_half
 from hsmctl.token.rules.key_pairs import (
     SEARCHABLE_TYPES,
     JoinedBy,
@@ -29,6 +29,8 @@ from hsmctl.token.rules.key_pairs import (
     narrowing_attributes,
 )
 from hsmctl.token.rules.return_values import LOST
+from hsmctl.token.rules.stored_certificate import certified_values
+from hsmctl.token.rules.whole_key import WholeKey, whole_key_of
 
 MOST_SEARCHES = 50
 """The limit above which a full listing is used, because more searches take longer than listing 10,000 keys."""
@@ -99,6 +101,34 @@ class KeySearch:
     def keys(self) -> tuple[Key, ...]:
         """All objects found so far. Equal ones appear as often as the token has them."""
         return tuple(key for key, _ in self._objects.elements())
+
+    def find_part(self, name: KeyName, classes: Sequence[ObjectClass], where: str = "") -> Key:
+        """Return the object that `choose` picks for a name, with no more searches than that needs."""
+        matches = self.find_named([name])
+        if name.may_be_alias:
+            known_ids = {
+                b"",
+                *(key.identity.key_id for key in matches if key.identity.object_class is ObjectClass.PRIVATE),
+            }
+            self.find_each(
+                {"id": key.identity.key_id}
+                for key in matches
+                if key.is_certificate and key.identity.key_id not in known_ids
+            )
+            matches += aliased_keys(name, self.keys)
+        if needs_other_half(name, matches, classes):
+            self.find_related(matches)
+        return choose(name, self.keys, classes, where)
+
+    def find_whole(self, part: Key) -> WholeKey:
+        """Return the key that an object belongs to, with the certificates that share a label or an id with it."""
+        self.find_related([part])
+        return whole_key_of(part, self.keys)
+
+    def find_loose_certificates(self) -> None:
+        """Add all certificates if a private key has no id, because only their values then lead to it."""
+        if any(key.identity.object_class is ObjectClass.PRIVATE and not key.identity.key_id for key in self.keys):
+            self.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
 
     def list_all(self) -> None:
         """Add every object of the token."""
@@ -179,8 +209,11 @@ class KeySearch:
     def find_related(self, keys: Sequence[Key]) -> None:
         """Add the objects that share a label or an id with these keys, and the other halves of their pairs."""
         self._find_namesakes(keys)
-        for key in keys:
-            if key.identity.object_class in _PAIR_CLASSES and not self._has_all and not self._has_other_half(key):
+        for part in keys:
+            if self._has_all:
+                return
+            key = self._find_certified_key(part) if part.is_certificate else part
+            if key.identity.object_class in _PAIR_CLASSES and not self._has_other_half(key):
                 self._find_other_half(key)
 
     def find_candidates(self, names: Sequence[KeyName]) -> None:
@@ -226,6 +259,14 @@ class KeySearch:
             templates = (_name_templates(identity.label, identity.key_id) for identity in identities)
             namesakes = self.find_each(template for key_templates in templates for template in key_templates)
             waiting = [key for key in namesakes if key.identity.object_class in _PAIR_CLASSES and key not in followed]
+
+    def _find_certified_key(self, certificate: Key) -> Key:
+        """Return the key of a certificate, searching by value if no name leads to it; without one, the certificate."""
+        if whole_key_of(certificate, self.keys).key.is_certificate:
+            for name, value in certified_values(certificate.der).items():
+                if name != "public_exponent":
+                    self._find_namesakes(self._find({name: value}) or ())
+        return whole_key_of(certificate, self.keys).key
 
     def _has_other_half(self, key: Key) -> bool:
         """Return whether the key's other half has been found for certain.
@@ -306,3 +347,14 @@ def _narrowest_template(identity: Identity) -> Template:
 
 def _frozen(template: Template) -> frozenset[tuple[str, object]]:
     return frozenset(template.items())
+
+
+def find_same_object(token: Token, key: Key) -> Key | None:
+    """Return the token's object with the class, id, label and fingerprint of this key, or None."""
+    identity = key.identity
+    if not (identity.label or identity.key_id):
+        return next(iter(KeySearch.for_token(token).find_again([key])), None)
+    for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
+        if candidate.identity == identity and candidate.material == key.material:
+            return candidate
+    return None

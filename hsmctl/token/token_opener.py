@@ -25,10 +25,9 @@ from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, choose, needs_other_half
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.library_setup import NotInitialized
 from hsmctl.token.rules.mechanism import UNSUPPORTED, explain_missing
-from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
 
@@ -175,39 +174,8 @@ def _address_digest(address: str) -> str:
 
 
 def find_one(token: Token, name: KeyName, classes: Sequence[ObjectClass] = (), where: str = "") -> Key:
-    """Return the one object on this token that a name matches (`key_name.choose`).
+    """Return the part of the named key that has the best of `classes`; `where` names the token in errors.
 
-    There are two indirect matches. A plain label that only certificates have stands for their unlabelled private key,
-    if a private key is wanted and a certificate is not. And the name of one half of a pair stands for the other, if
-    only that is usable.
-
-    Raises Conflict if no object matches, none has a usable class, or several match.
-
-    Args:
-        classes: The usable classes, the best first; empty for any.
-        where: The name of the HSM or token, for messages.
+    Raises Conflict if no object matches, none has a usable class, or unrelated ones match.
     """
-    search = KeySearch.for_token(token)
-    matches = search.find_named([name])
-    if (
-        ObjectClass.PRIVATE in classes
-        and ObjectClass.CERTIFICATE not in classes
-        and name.uri == Uri(label=name.uri.label)
-    ):
-        unnamed = _keys_of_alias(token, matches)
-        if len(unnamed) == 1:
-            return unnamed[0]
-    if needs_other_half(name, matches, classes):
-        search.find_related(matches)
-    return choose(name, search.keys, classes, where)
-
-
-def _keys_of_alias(token: Token, matches: Sequence[Key]) -> list[Key]:
-    """Return the unlabelled private keys that share an id with these certificates.
-
-    Java's keytool puts an alias only on the certificate. The result is empty if any of the objects is no certificate.
-    """
-    if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in matches):
-        return []
-    ids = {key.identity.key_id for key in matches} - {b""}
-    return [key for key_id in ids for key in token.objects.find({"class": 3, "id": key_id}) if not key.identity.label]
+    return KeySearch.for_token(token).find_part(name, classes, where)

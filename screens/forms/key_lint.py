@@ -11,13 +11,15 @@ from dataclasses import replace
 
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_rows
+from hsmctl.screens.state.key_rows import KeyGroupRow
 
 from hsmctl.app.form_fields import FieldValues, Form, Layout, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
-from hsmctl.key.rules.attribute_checks import RULE_CHECKS
+from hsmctl.key.rules.attribute_checks import RULE_CHECKS, ca_origin_check
+from hsmctl.key.rules.ca_keys import find_ca_keys
 from hsmctl.key.rules.lint_rules import Broken
 from hsmctl.key.rules.sharing import FEW, sharing_check
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, ObjectClass
@@ -86,12 +88,17 @@ def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[s
     else:
         return []
     checks = {rule_id: check for rule_id, check in RULE_CHECKS.items() if rule_id in _CAUSES}
+    certificates = [row.key for row in situation.rows if isinstance(row, KeyGroupRow) and row.key.is_certificate]
+    ca_keys = find_ca_keys([key, *certificates])
+    checks["KY-02"] = ca_origin_check(ca_keys)
     if situation.cluster:
         users = {user: FULL for name in _USER_FIELDS for user in values.get(name, ())}
-        checks["KY-09"] = sharing_check({key.identity: [replace(report, shared={**report.shared, **users})]}, FEW, ())
+        checks["KY-09"] = sharing_check(
+            {key.identity: [replace(report, shared={**report.shared, **users})]}, FEW, (), ca_keys
+        )
     results = (
         (rule_id, check.result_of(key))
-        for rule_id, check in checks.items()
+        for rule_id, check in sorted(checks.items())
         if key.identity.object_class in check.classes
     )
     return [(rule_id, result) for rule_id, result in results if isinstance(result, Broken)]

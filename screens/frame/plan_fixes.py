@@ -17,7 +17,8 @@ from hsmctl.screens.state.plan_offer import PlanFix
 from hsmctl.base.command import Command, commands_in, parts_of
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_summary import summarize_plan
-from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction, key_of_inputs
+from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction
+from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 if TYPE_CHECKING:

@@ -115,8 +115,8 @@ def test_a_label_can_be_changed_and_a_one_way_attribute_cannot(world: TokenWorld
     world.ok("key", "rename", "before", "after [/x]")
     back = world.run("key", "set", "after [/x]", "extractable=true", "--on", "alpha")
 
-    assert back.code == ExitCode.DEVICE
-    assert "CKR_ATTRIBUTE_READ_ONLY" in back.err
+    assert back.code == ExitCode.CONFLICT
+    assert "extractable cannot become true again" in back.err
     assert "open" not in world.run("operation", "list", "-o", "name").out
 
 

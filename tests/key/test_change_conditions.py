@@ -228,7 +228,7 @@ def test_the_key_material_of_a_kms_key_is_refused():
     "key",
     [
         pytest.param(replace(BACKING_KEY, key_type="RSA"), id="no AES key"),
-        pytest.param(replace(BACKING_KEY, attributes=frozenset({"extractable"})), id="extractable"),
+        pytest.param(replace(BACKING_KEY, attributes=BACKING_KEY.attributes | {"extractable"}), id="extractable"),
         pytest.param(DATA, id="another label"),
     ],
 )

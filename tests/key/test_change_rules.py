@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from hsmctl.key.rules.change_steps import disabled_keys, key_inputs
+from hsmctl.key.rules.change_steps import disabled_keys
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.replica import Replica
 
 KEY = Key(identity=Identity(ObjectClass.SECRET, b"\x01", b"data"), key_type="AES", attributes=frozenset({"encrypt"}))

@@ -48,7 +48,8 @@ def test_every_rule_is_kept_only_if_every_rule_was_checked() -> None:
     ran = hsmctl(judged(), "key", "lint")
     assert ran.code == ExitCode.OK
     assert ran.out.splitlines() == [
-        "✓ 10 rules passed",
+        "✓ 9 rules passed",
+        "– KY-02 does not apply: no CA key was recognized by its label or a stored CA certificate",
         f"✓ No findings. Checked 5 of 5 objects as crypto_user on {HSMS[0]}",
     ]
 

@@ -287,3 +287,20 @@ def test_missing_and_ambiguous_reports_are_unjudged() -> None:
     assert outcome(asked(GOOD, "KY-09")) == "? the rule was not selected"
     beyond = asked(GOOD, "KY-09", beside=KeyRecords(now=NOW, beyond={"KY-09": "a token's keys have one user"}))
     assert (beyond.unjudged, [judged.beyond for judged in beyond.rules]) == ((), ["a token's keys have one user"])
+
+
+@pytest.mark.parametrize(
+    ("label", "count"), [(b"RootCA-priv", 1), (b"AcmeCA", 1), (b"ca:Private", 1), (b"webCACHE", 0), (b"local", 0)]
+)
+def test_only_recognized_ca_keys_are_counted(label: bytes, count: int) -> None:
+    assert asked(replace(GOOD, identity=named(label)), "KY-02").rules[0].keys == count
+
+
+@pytest.mark.parametrize("rule", ["KY-03", "KY-04", "KY-09"])
+def test_a_rule_says_that_it_recognized_nothing(rule: str) -> None:
+    assert asked(GOOD, rule).rules[0].note.startswith("no ")
+
+
+def test_keys_that_were_not_listed_may_be_ca_keys() -> None:
+    (result,) = asked(GOOD, "KY-02", beside=KeyRecords(now=NOW, gap=Doubt("no password", ""))).rules
+    assert not result.beyond

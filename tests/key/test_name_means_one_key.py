@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 from support.command_parameters import EVERY
-from support.key.key_sites import token_site
-from support.key.name_law import LABELLING_LINES, LINES, SHAPES, check_labelling, check_shape
+from support.key.key_sites import TOOLS, token_site
+from support.key.name_law import LABELLING_LINES, LINES, SHAPES, check_labelling, check_shape, check_tool
 
 from hsmctl.base.errors import ExitCode
 
@@ -64,7 +64,7 @@ def test_a_certificate_keeps_its_label_from_another_key(site):
     site.key("generate ec --label web --extractable", on="beta")
     assert "already in use" in site.key("copy web", (ExitCode.CONFLICT,), "beta").err
     site.key("rename next web --allow-duplicate")
-    assert "2 objects match" in site.key("export web", (ExitCode.CONFLICT,)).err
+    assert site.key("export web").out == Path("next.pem").read_text()
 
 
 @pytest.mark.parametrize("kind", ["rsa", "ec", "ed25519"])
@@ -121,3 +121,9 @@ def test_a_needless_pair_option_gets_a_warning(site, kind, warns):
     site.plant(kind, "web")
     ran = site.key("disable web --pair")
     assert ("--pair has no effect" in ran.out + ran.err) is warns
+
+
+@pytest.mark.parametrize("certified", [False, True])
+@pytest.mark.parametrize("maker", TOOLS)
+def test_every_verb_takes_a_key_as_another_tool_leaves_it(site, maker, certified):
+    check_tool(site, maker, certified=certified)

@@ -2,11 +2,12 @@
 
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from support.forked_runs import hsmctl
-from support.key.key_sites import cluster_site
+from support.key.key_sites import TOOLS, cluster_site
 from support.key.name_law import (
     EVERY_VERB,
     LABELLING_LINES,
@@ -14,6 +15,7 @@ from support.key.name_law import (
     SHAPES,
     check_labelling,
     check_shape,
+    check_tool,
     run_verbs,
 )
 
@@ -51,6 +53,34 @@ def test_the_pair_of_another_user_does_not_stop_the_own_private_key(site):
     site.key("export both-teams", (ExitCode.CONFLICT,))
     site.plant("ec", "own-stranger", "both-teams")
     site.key("sign both-teams message", (ExitCode.CONFLICT,))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("certified", [False, True])
+@pytest.mark.parametrize("maker", TOOLS)
+def test_every_verb_takes_a_key_as_another_tool_leaves_it(site, maker, certified):
+    check_tool(site, maker, certified=certified)
+
+
+def test_the_public_objects_of_another_user_stop_no_work_with_the_own_key(site):
+    site.key("generate generic --label hook --for hmac")
+    site.key("generate ec --label hook --allow-duplicate --crypto-user other")
+    site.key("selfsign hook --subject CN=hook --out hook.crt --crypto-user other")
+    site.key("cert import hook.crt --key hook --crypto-user other")
+    site.key("generate generic --label hook --for hmac --if-missing")
+    site.key("mac hook hook.crt --out hook.mac")
+    site.key("verify hook hook.crt --signature hook.mac")
+    site.key("rotate hook --rename-old hook-old")
+    for line in ("rename 'pkcs11:object=hook;type=cert' foreign", "delete foreign"):
+        ran = site.key(line)
+        assert "a certificate for a key of other" in ran.out + ran.err
+    assert "foreign" not in site.key("cert list --crypto-user other").out
+
+
+def test_creations_at_once_with_if_missing_make_one_pair(site):
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(site.key, ["generate rsa --label raced --if-missing"] * 3))
+    assert [row["label"] for row in site.rows()].count("raced") == 2
 
 
 def attributes(site, reference):
@@ -103,3 +133,12 @@ def test_a_label_that_differs_between_hsms_stops_no_verb_and_is_repaired(site):
     hsmctl(repair.replace("LABEL", "whole-ec"))
     hsmctl(f"sync check {site.name} --via login")
     hsmctl(f"sync hold release {site.name} --reason repaired")
+
+
+def test_what_a_cluster_is_known_to_refuse_is_refused_while_planning(site):
+    site.key("generate aes --label fixed --attr destroyable=false")
+    assert "cannot become true" in site.key("set fixed encrypt=false extractable=true", (ExitCode.CONFLICT,)).err
+    assert "cannot change private" in site.key("set fixed private=false", (ExitCode.CONFLICT,)).err
+    assert "not destroyable" in site.key("delete fixed --now test", (ExitCode.CONFLICT,)).err
+    site.key("set fixed modifiable=false destroyable=true")
+    site.key("delete fixed --now test")

@@ -246,7 +246,7 @@ def test_deleting_a_private_key_names_the_certificate_that_stays(world, tmp_path
     certificate = Key(identity=key.identity._replace(object_class=ObjectClass.CERTIFICATE), key_type="")
     world.tokens.held[CLUSTER] = [key, certificate]
     ran = run(world, tmp_path, "key delete 'pkcs11:object=signer;type=private' --dry-run")
-    assert "the certificate signer is not deleted" in ran.out + ran.err
+    assert "the certificate signer stays, and is not deleted" in ran.out + ran.err
     assert "type=cert" in ran.out + ran.err
 
 

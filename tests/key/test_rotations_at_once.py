@@ -38,16 +38,15 @@ def abandon_open_operations(world):
         ("--rename-old", "operation-started", None, ExitCode.CONFLICT),
         ("--rename-old", "step-done", 1, ExitCode.CONFLICT),
         ("--rename-old", "key-renamed", None, ExitCode.CONFLICT),
-        ("--label", "key-generate", None, ExitCode.PARTIAL),
+        ("--rename-old", "key-generate", None, ExitCode.PARTIAL),
     ],
 )
 def test_a_rotation_stops_when_another_key_gets_its_label(world, monkeypatch, option, kind, number, code):
     label = f"kek{option}-{kind}"
-    contested = label if option == "--rename-old" else f"{label}-2"
     world.key(f"generate aes --label {label}")
-    spec = KeySpec(kind=KeyKind.AES, size="256", label=contested.encode(), key_id=kind.encode())
+    spec = KeySpec(kind=KeyKind.AES, size="256", label=label.encode(), key_id=kind.encode())
     interrupt_at(monkeypatch, kind, number, lambda: world.real["alpha"].generate(spec))
-    ran = world.key(f"rotate {label} {option} {label}-2 --on alpha", code, f"another key has got the label {contested}")
+    ran = world.key(f"rotate {label} {option} {label}-2 --on alpha", code, f"another key has got the label {label}")
     assert "Done" not in ran.out
     abandon_open_operations(world)
 
@@ -58,3 +57,25 @@ def test_a_renaming_stops_when_another_key_gets_its_label(world, monkeypatch):
     interrupt_at(monkeypatch, "operation-started", None, lambda: world.real["alpha"].generate(spec))
     world.key("rename early late", ExitCode.CONFLICT, "label late is already in use")
     abandon_open_operations(world)
+
+
+@pytest.mark.parametrize(
+    ("line", "record"),
+    [
+        ("generate ec --if-missing", "key-generate"),
+        ("rotate SOURCE", "key-generate"),
+        ("import SOURCE.bin --kind aes", "key-import"),
+        ("unwrap SOURCE.wrapped --by SOURCE-kek --kind aes", "key-unwrap"),
+    ],
+)
+def test_a_creation_reads_its_label_back(world, monkeypatch, line, record):
+    monkeypatch.chdir(world.folder)
+    source = line.split()[0]
+    (world.folder / f"{source}.bin").write_bytes(bytes(range(32)))
+    world.key(f"generate aes --label {source} --extractable")
+    world.key(f"generate aes --label {source}-kek --for kek")
+    world.key(f"wrap {source} --by {source}-kek --out {source}.wrapped")
+    rival = KeySpec(kind=KeyKind.AES, size="256", label=f"{source}-raced".encode(), key_id=source.encode())
+    interrupt_at(monkeypatch, record, None, lambda: world.real["alpha"].generate(rival))
+    world.key(f"{line.replace('SOURCE', source)} --label {source}-raced", ExitCode.CONFLICT, "new object was deleted")
+    assert [key.identity.key_id for key in world.real["alpha"].objects.find({"label": rival.label})] == [rival.key_id]

@@ -9,9 +9,9 @@ from support.world import NOW, aes
 
 from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import Ok
-from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, check_no_backing_key, import_warnings
 from hsmctl.kms.rules.usage import LastUse, check_not_recently_used
+from hsmctl.token.rules.key_record import key_inputs
 
 ARN = "arn:aws:kms:eu-central-1:111122223333:key/1"
 

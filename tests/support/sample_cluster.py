@@ -94,7 +94,7 @@ def _key(object_class: ObjectClass, spec: KeySpec, kind: MaterialKind, uses: str
         bits=bits,
         curve=None if bits else spec.size,
         attributes=frozenset(
-            {"token", "private", "sensitive", "modifiable", *uses.split()}
+            {"token", "private", "sensitive", "modifiable", "destroyable", *uses.split()}
             | ({"extractable"} if spec.extractable else set())
         ),
         material=Material(kind, sha256(spec.label).digest()[:3]),

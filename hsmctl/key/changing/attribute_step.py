@@ -20,39 +20,31 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.changing.cli_attributes import ClusterAttributes
-from hsmctl.key.changing.planning import (
-    ChangePlanning,
-    ChangeScope,
-    find_same_object,
-    is_certificate,
-)
+from hsmctl.key.changing.planning import ChangePlanning, ChangeScope
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creating.labels import LabelChecks
-from hsmctl.key.finding.public_keys import with_pair_hint
+from hsmctl.key.creating.labels import LabelChecks, certificate_conflicts
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.attribute_limits import (
+    IRREVERSIBLE_VALUES,
+    change_refusals,
+    in_safe_order,
+    track_attributes,
+)
 from hsmctl.key.rules.change_steps import (
     ChangeInputs,
     KeyAction,
     allows_duplicate,
     attributes_of_inputs,
     identity_after,
-    key_inputs,
-    key_of_inputs,
     rename_record,
 )
-from hsmctl.key.rules.labels import label_conflicts
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.replica import Replica
-
-_IRREVERSIBLE_VALUES = {
-    **dict.fromkeys(("sensitive", "wrap_with_trusted"), True),
-    **dict.fromkeys(("extractable", "copyable", "modifiable"), False),
-}
-"""The attribute values that PKCS#11 does not allow to be changed back."""
 
 
 class AttributeSteps(Service):
@@ -62,26 +54,31 @@ class AttributeSteps(Service):
         """Raise UsageError for a CloudHSM token without a cluster setting, which cloudhsm-cli needs."""
         self.use(CloudHsmLimits).check(scope.replicas, "change the attributes of keys", CloudHsmToken.change_limit)
 
-    def plan(self, title: str, scope: ChangeScope, replica: Replica, steps: tuple[Step, ...], *warnings: str) -> Plan:
-        """Return a plan that changes attributes: over PKCS#11, or for a cluster's keys with cloudhsm-cli.
+    def plan(
+        self,
+        title: str,
+        scope: ChangeScope,
+        replica: Replica,
+        keys: Sequence[Key],
+        steps: tuple[Step, ...],
+        *warnings: str,
+    ) -> Plan:
+        """Return the plan of these steps, one for each of `keys`, with a failed check for what is known to fail.
 
-        On a cluster, each step for a key gets the `reference`, cloudhsm-cli's number for that key. The preconditions
-        then say whether cloudhsm-cli works and may change the keys, given their owners and quorums. Certificates get no
-        reference, so they are changed over PKCS#11 there too. For any other token, the only precondition always holds,
-        and just shows how the change is made.
+        On a cluster, each step for a key gets its key-reference. Certificates are changed over PKCS#11 there too.
         """
-        if replica.cluster_id:
-            certificate_steps = tuple(step for step in steps if is_certificate(key_of_inputs(step.inputs)))
-            key_steps = tuple(step for step in steps if step not in certificate_steps)
-            preconditions: tuple[Precondition, ...] = ()
-            if key_steps:
-                key_steps, preconditions = self.use(ClusterAttributes).add_references(replica, key_steps, scope.bundle)
-            return self.use(ChangePlanning).make_plan(
-                title, scope, replica, (*key_steps, *certificate_steps), preconditions, warnings
-            )
-        what = f"{replica.name} can change attributes over PKCS#11"
-        can_change = Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM")
-        return self.use(ChangePlanning).make_plan(title, scope, replica, steps, (can_change,), warnings)
+        checks: tuple[Precondition, ...] = ()
+        certificate_steps = tuple(step for step in steps if key_of_inputs(step.inputs).is_certificate)
+        key_steps = tuple(step for step in steps if step not in certificate_steps)
+        if not replica.cluster_id:
+            for key, step in zip(keys, steps, strict=True):
+                checks += tuple(change_refusals(key, attributes_of_inputs(step.inputs), on_cluster=False))
+            what = f"{replica.name} can change attributes over PKCS#11"
+            checks += (Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM"),)
+        elif key_steps:
+            key_steps, checks = self.use(ClusterAttributes).add_references(replica, key_steps, scope.bundle)
+            steps = (*key_steps, *certificate_steps)
+        return self.use(ChangePlanning).make_plan(title, scope, replica, steps, checks, warnings)
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -121,11 +118,7 @@ class AttributeSteps(Service):
             key = key_of_inputs(step.inputs)
             identity = identity_after(key.identity, wanted)
             with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
-                holders = KeySearch.for_token(token).find_labels([identity.label])
-                certificates = [with_pair_hint(token, holder) for holder in holders if is_certificate(holder)]
-                if certificates and (present := find_same_object(token, key)):
-                    renamed = replace(with_pair_hint(token, present), identity=identity)
-                    yield from label_conflicts([renamed], certificates, replica.name)
+                yield from certificate_conflicts(replica, token, key, identity)
 
     def _check_no_new_uses(self, steps: Sequence[Step], results: StepResults) -> None:
         """Refuse to disable a key that has gained a use, which the step would neither remove nor record."""
@@ -150,7 +143,7 @@ class AttributeSteps(Service):
         written first in both cases, so that the previous uses survive an interruption.
         """
         key = key_of_inputs(step.inputs)
-        wanted = attributes_of_inputs(step.inputs)
+        wanted = in_safe_order(attributes_of_inputs(step.inputs))
         yield f"setting {', '.join(wanted)}"
         change = ChangeInputs.of(step.inputs)
         checks_label = "label" in wanted and not allows_duplicate(step)
@@ -163,22 +156,12 @@ class AttributeSteps(Service):
         else:
             with self.use(PlannedTokens).open_step_token(step, results) as (replica, token):
                 if checks_label:
-                    self._check_label(replica, token, key, wanted)
+                    self.use(LabelChecks).check_renaming(replica, token, key, identity_after(key.identity, wanted))
                 self._record_change(step)
-                token.objects.change(key, wanted)
+                _set_on_token(token, key, wanted)
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
                     self.use(CertificateNotes).note_stored(replica, token)
         return {}
-
-    def _check_label(self, replica: Replica, token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
-        """Raise Conflict if an unrelated object has got the new label since the plan was made."""
-        identity = identity_after(key.identity, wanted)
-        if holders := KeySearch.for_token(token).find_labels([identity.label]):
-            present = find_same_object(token, key) or key
-            others = [holder for holder in holders if holder != present]
-            if any(map(is_certificate, (present, *others))):
-                present, *others = (with_pair_hint(token, holder) for holder in (present, *others))
-            self.use(LabelChecks).check(replica, [replace(present, identity=identity)], others)
 
     def _record_change(self, step: Step) -> None:
         """Write to the journal that a key is disabled, enabled or renamed.
@@ -217,6 +200,14 @@ class AttributeSteps(Service):
         return None
 
 
+def _set_on_token(token: Token, key: Key, wanted: Mapping[str, bool | bytes]) -> None:
+    """Set one attribute after the other, because a token that refuses one of several may have set the others."""
+    with track_attributes(key.identity) as done:
+        for name, value in wanted.items():
+            key = token.objects.change(key, {name: value})
+            done.append(name)
+
+
 def change_uses(step: Step, results: StepResults) -> Uses:
     """Return the resources that an attribute change needs: its token, and its approval bundle file."""
     uses = token_uses(step, results)
@@ -230,7 +221,7 @@ def _change_impact(step: Step) -> Impact:
     impact = Impact.NONE
     if ChangeInputs.of(step.inputs).reference is not None:
         impact |= Impact.THROUGH_CLI
-    if any(_IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
+    if any(IRREVERSIBLE_VALUES.get(name) is value for name, value in wanted.items()):
         impact |= Impact.FINAL
     return impact
 

@@ -28,19 +28,20 @@ from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, HsmUser, Role
 from hsmctl.host.session_check import key_change_obstacles
-from hsmctl.key.creating.labels import keys_with_labels
+from hsmctl.key.creating.labels import check_renaming_with_cli
 from hsmctl.key.finding.cli_reports import ClusterKeys, matching_reports, report_by_reference, reports_for
-from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, key_of_inputs, value_as_text
-from hsmctl.key.rules.labels import label_conflicts, missing_key_label_conflicts
+from hsmctl.key.rules.attribute_limits import as_on_every_hsm, change_refusals, track_attributes
+from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, value_as_text
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
+from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
-    from hsmctl.host.io.cli_session import CliSession
+    pass
 
 
 class ClusterAttributes(Service):
@@ -81,7 +82,8 @@ class ClusterAttributes(Service):
         )
         checks = [_changeable_precondition(key, report) for key, report in zip(keys, reports, strict=True)]
         checks = [check for check in checks if not check.holds]
-        for report in reports:
+        for key, step, report in zip(keys, steps, reports, strict=True):
+            checks += change_refusals(as_on_every_hsm(key, report), attributes_of_inputs(step.inputs), on_cluster=True)
             checks += approval_checks(report, users, bundle)
         approval_inputs = {"bundle": bundle} if bundle else {}
         with_references = tuple(
@@ -125,9 +127,11 @@ class ClusterAttributes(Service):
         with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
             if not bundle:
                 if checks_label:
-                    _check_new_label(session, replica, reference, identity, wanted)
-                for name, value in wanted.items():
-                    session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
+                    check_renaming_with_cli(session, replica, reference, identity_after(identity, wanted))
+                with track_attributes(identity) as done:
+                    for name, value in wanted.items():
+                        session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value))
+                        done.append(name)
             with after_change(f"{identity} was changed"):
                 reports = session.keys({"key-reference": reference})[0]
             if differing := _differing(reports[0], wanted) if reports else str(identity):
@@ -156,9 +160,10 @@ class ClusterAttributes(Service):
         with (
             self.connection.console.open(replica.cluster_id) as console,
             console.login(login, Role.CRYPTO_USER) as session,
+            track_attributes(identity) as done,
         ):
             if checks_label:
-                _check_new_label(session, replica, reference, identity, wanted)
+                check_renaming_with_cli(session, replica, reference, identity_after(identity, wanted))
             key = report_by_reference(session, reference)
             needed = approvals(key.manage_quorum or 0)
             approvers = key_approvers(key, console.users())
@@ -173,21 +178,9 @@ class ClusterAttributes(Service):
                 )
                 approval = yield from self.use(Approvals).collect(session, request, needed, approvers)
                 if checks_label:
-                    _check_new_label(session, replica, reference, identity, wanted)
+                    check_renaming_with_cli(session, replica, reference, identity_after(identity, wanted))
                 session.set_attribute(reference, name.replace("_", "-"), _cli_value(name, value), approval)
-
-
-def _check_new_label(
-    session: CliSession, replica: Replica, reference: str, identity: Identity, wanted: Mapping[str, Value]
-) -> None:
-    """Raise Conflict if an unrelated key has the new label on any HSM."""
-    renamed = identity_after(identity, wanted)
-    holders = [key for key in keys_with_labels(session, [renamed.label]) if key.token and key.reference != reference]
-    if holders:
-        key = replace(as_key(report_by_reference(session, reference)), identity=renamed)
-        failures = missing_key_label_conflicts(replica.cluster_id, [renamed], holders)
-        for failure in failures or label_conflicts([key], map(as_key, holders), replica.cluster_id):
-            failure.check()
+                done.append(name)
 
 
 def _differing(report: ReportedKey, wanted: Mapping[str, Value]) -> str:

@@ -6,8 +6,9 @@ A key that is named by its key-reference, and has no label that identifies it, i
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, after_change
@@ -25,29 +26,24 @@ from hsmctl.key.changing.planning import (
     ChangePlanning,
     ChangeScope,
     ChooseKeys,
-    certificates_named_like,
     count_or_name,
-    find_same_object,
-    is_certificate,
-    unchanged_halves_warning,
 )
 from hsmctl.key.finding.cli_reports import ClusterKeys, is_same_key, report_by_reference
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
+from hsmctl.key.rules.attribute_limits import as_on_every_hsm, differing_values
 from hsmctl.key.rules.change_steps import (
     DISABLE_INSTEAD,
     DISABLING_RECORDS,
     QUARANTINE,
     Disabled,
     KeyAction,
-    TokenInputs,
     delete_step,
     disabled_keys,
-    key_inputs,
-    key_of_inputs,
     plan_names,
 )
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, import_warnings
+from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
@@ -55,11 +51,11 @@ from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch
+from hsmctl.token.key_search import KeySearch, find_same_object
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import unique_label
-from hsmctl.token.rules.key_pairs import other_halves
-from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_purpose import HALVES, USES
+from hsmctl.token.rules.key_record import deletion_record, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import permanent_identity
@@ -86,11 +82,13 @@ class KeyDeletion(Service):
         Args:
             waiver_reason: The operator's reason for deleting keys without that week; it may be empty.
         """
-        replica, token, keys, selected = self.use(ChangePlanning).select_keys(
-            scope, choose, seconds, self._find_other_unwrapper
-        )
+
+        def find_more(search: KeySearch) -> None:
+            search.find_loose_certificates()
+            self._find_other_unwrapper(search)
+
+        replica, token, keys, selected = self.use(ChangePlanning).select_keys(scope, choose, seconds, find_more)
         deletion_checks = list(self._deletion_checks(selected, keys, token.identity, waiver_reason))
-        uri_for = exact_uris(keys)
         name_for = plan_names(keys)
         sole_copies = self._sole_copies(scope, replica, selected, seconds)
         steps = tuple(
@@ -107,17 +105,22 @@ class KeyDeletion(Service):
         if reports and replica.is_implied:
             steps = tuple(replace(step, inputs={**step.inputs, "through_host": "yes"}) for step in steps)
         preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
+        halves = [key for key in selected if key.identity.object_class in HALVES]
+        if replica.cluster_id:
+            halves = [as_on_every_hsm(key, report) for key, report in zip(halves, reports, strict=False) if report]
+        uri_for = exact_uris(keys)
+        preconditions += (
+            _not_destroyable(key, key.reference or uri_for(key))
+            for key in halves
+            if differing_values(key, {"destroyable": True})
+        )
         preconditions += deletion_checks
         summary = self.journal.summary()
         warnings = (
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
-            unchanged_halves_warning(
-                other_halves(selected, keys),
-                "not deleted",
-                lambda key: Command("key delete", uri_for(key), cluster=SAME_CLUSTER),
-            ),
-            _kept_certificates_warning(selected, keys, uri_for),
+            *left_behind_warnings(selected, keys, "not deleted", partial(Command, "key delete", cluster=SAME_CLUSTER)),
+            self.use(ChangePlanning).foreign_certificates_warning(replica, selected, keys, seconds),
             _shared_keys_warning(reports),
         )
         return self.use(ChangePlanning).make_plan(
@@ -308,7 +311,7 @@ class KeyDeletion(Service):
     def _record_deletion(self, step: Step, replica: Replica) -> None:
         """Write to the journal, and to the history of the replica's cluster, that the step's object is deleted."""
         key = key_of_inputs(step.inputs)
-        self.journal.append("key-deleted", {**key_inputs(key), "on": TokenInputs.at(step.inputs).name})
+        self.journal.append("key-deleted", deletion_record(key, replica))
 
         # Picks the stored findings of sync checks that are about this key, which are marked as deleted by hsmctl.
         def is_deleted(finding: StoredFinding) -> bool:
@@ -349,19 +352,6 @@ def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
     )
 
 
-def _kept_certificates_warning(selected: Sequence[Key], keys: Sequence[Key], uri: Callable[[Key], str]) -> str:
-    """Return a warning about the certificates of private keys that a plan deletes."""
-    certificates = [key for key in keys if is_certificate(key)]
-    of_deleted_keys = [certificate for key in selected for certificate in certificates_named_like(key, certificates)]
-    kept = [certificate for certificate in of_deleted_keys if certificate not in selected]
-    if not kept:
-        return ""
-    if len(kept) > 1:
-        return f"the certificates of {len(kept)} of these keys are not deleted"
-    delete = Command("key delete", uri(kept[0]), cluster=SAME_CLUSTER)
-    return f"the certificate {kept[0].identity} is not deleted; to delete it, run: " + delete
-
-
 def _deletion_impact(step: Step) -> Impact:
     impact = Impact.FINAL | Impact.DELETES
     if _BY_REFERENCE in step.inputs:
@@ -390,3 +380,16 @@ def _last_unwrapper_checks(key: Key, disabled: Disabled | None) -> Iterator[Prec
             fix=f"{fix}, or " + waive(LAST_UNWRAPPER_WAIVER, "add"),
             waiver=LAST_UNWRAPPER_WAIVER,
         )
+
+
+def _not_destroyable(key: Key, name: str) -> Precondition:
+    return Precondition(
+        what=f"{key.title} can be deleted",
+        problem=f"cannot delete {key.identity.object_class} {key.title}",
+        holds=False,
+        why="it is not destroyable",
+        fix="if the token allows that, first run: "
+        + Command("key set", name, "destroyable=true", cluster=SAME_CLUSTER),
+        group="not destroyable",
+        key_label=key.title,
+    )

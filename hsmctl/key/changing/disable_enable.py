@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict
@@ -18,7 +19,6 @@ from hsmctl.key.changing.planning import (
     ChangeScope,
     ChooseKeys,
     count_or_name,
-    unchanged_halves_warning,
 )
 from hsmctl.key.rules.change_steps import (
     DISABLING_RECORDS,
@@ -28,11 +28,13 @@ from hsmctl.key.rules.change_steps import (
     disabled_keys,
     plan_names,
 )
+from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import keys_left
 
 
 class KeyDisabling(Service):
@@ -46,16 +48,22 @@ class KeyDisabling(Service):
         """
         self.use(AttributeSteps).check_changeable(scope)
         replica, token, keys, selected = self.use(ChangePlanning).select_keys(scope, choose, seconds)
-        uses_left = self._differing_uses(replica, [key for key in selected if not key.attributes & {*USES}], seconds)
+        uses_left = self._differing_uses(replica, [key for key in selected if not _has_uses(key)], seconds)
         usable = [replace(key, attributes=key.attributes.union(uses_left.get(key, ()))) for key in selected]
-        usable = [key for key in usable if key.attributes & {*USES}]
+        usable = [key for key in usable if _has_uses(key)]
+        disable = partial(Command, "key disable", cluster=SAME_CLUSTER)
+        if scope.names or not usable:
+            for key in filter(_has_uses, keys_left(selected, keys)):
+                why = f"its private key {key.title} would still work"
+                raise Conflict(
+                    "a certificate cannot be disabled", why, "name the key: " + disable(exact_uris(keys)(key))
+                )
         if not usable:
             raise Conflict(
                 f"cannot disable {count_or_name(selected)}",
                 "no permitted uses are left",
                 Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
             )
-        uri_for = exact_uris(keys)
         name_for = plan_names(keys)
         steps = tuple(
             change_step(
@@ -67,11 +75,10 @@ class KeyDisabling(Service):
             )
             for key in usable
         )
-        usable_halves = [half for half in other_halves(selected, keys) if half.attributes & {*USES}]
-        warning = unchanged_halves_warning(
-            usable_halves, "not disabled", lambda key: Command("key disable", uri_for(key), cluster=SAME_CLUSTER)
+        warnings = left_behind_warnings(selected, keys, "not disabled", disable, _has_uses)
+        return self.use(AttributeSteps).plan(
+            f"disable {count_or_name(usable)}", scope, replica, usable, steps, *warnings
         )
-        return self.use(AttributeSteps).plan(f"disable {count_or_name(usable)}", scope, replica, steps, warning)
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:
         """Plan to give disabled keys the uses that the journal has kept.
@@ -87,12 +94,12 @@ class KeyDisabling(Service):
         steps = []
         uri_for = exact_uris(keys)
         name_for = plan_names(keys)
-        uses_left = self._differing_uses(replica, [key for key in selected if key.attributes & {*USES}], seconds)
+        uses_left = self._differing_uses(replica, [key for key in selected if _has_uses(key)], seconds)
         disabling_record = self._records_for_enabling(token, uses_left)
         was_disabled = [key for key in selected if disabling_record(key)]
         halves_to_skip = set(other_halves(was_disabled, keys))
         for key in selected:
-            if key in halves_to_skip:
+            if key in halves_to_skip or (key.is_certificate and was_disabled):
                 continue
             record = disabling_record(key)
             if record is None:
@@ -105,12 +112,10 @@ class KeyDisabling(Service):
                 )
             says = f"enable {key.identity.object_class} {name_for(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
-        disabled_halves = [half for half in other_halves(selected, keys) if disabling_record(half)]
-        warning = unchanged_halves_warning(
-            disabled_halves, "not enabled", lambda key: Command("key enable", uri_for(key), cluster=SAME_CLUSTER)
-        )
+        enable = partial(Command, "key enable", cluster=SAME_CLUSTER)
+        warnings = left_behind_warnings(selected, keys, "not enabled", enable, disabling_record)
         return self.use(AttributeSteps).plan(
-            f"enable {count_or_name(was_disabled)}", scope, replica, tuple(steps), warning
+            f"enable {count_or_name(was_disabled)}", scope, replica, was_disabled, tuple(steps), *warnings
         )
 
     def _records_for_enabling(
@@ -126,7 +131,7 @@ class KeyDisabling(Service):
         latest_record = disabled_keys(summary.records_of("key-disabled", "key-renamed"), token.identity)
 
         def find_record(key: Key) -> Disabled | None:
-            if key.attributes & {*USES} and not differing_uses.get(key):
+            if _has_uses(key) and not differing_uses.get(key):
                 return current_record(key)
             return latest_record(key)
 
@@ -137,3 +142,7 @@ class KeyDisabling(Service):
         keys = [key for key in keys if key.identity.object_class in HALVES]
         reports = zip(keys, self.use(ChangePlanning).reports(replica, keys, seconds), strict=False)
         return {key: frozenset(USES).intersection(report.differing) for key, report in reports if report}
+
+
+def _has_uses(key: Key) -> bool:
+    return not key.attributes.isdisjoint(USES)

@@ -16,24 +16,24 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, Interrupted, NotFound
+from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.finding.cli_reports import ClusterKeys
 from hsmctl.key.planned_tokens import PlannedTokens
-from hsmctl.key.rules.change_steps import (
-    ChangedToken,
-)
+from hsmctl.key.rules.change_steps import ChangedToken
 from hsmctl.key.rules.kms_keys import check_no_backing_key
 from hsmctl.key.rules.share_checks import owner_checks
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.key_search import KeySearch, find_same_object
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import whole_keys
 from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
@@ -84,6 +84,21 @@ class ChangePlanning(Service):
         If cloudhsm-cli names no owner, there is no check, and the HSM itself refuses the change.
         """
         return owner_checks(self.reports(replica, keys, seconds), self.connection.logins.get(replica).user.lower())
+
+    def foreign_certificates_warning(
+        self, replica: Replica, selected: Sequence[Key], keys: Sequence[Key], seconds: float
+    ) -> str:
+        """Name the other crypto users whose keys have selected certificates: CloudHSM lets anyone change those."""
+        certificates = {key for key in selected if key.is_certificate}
+        if not certificates:
+            return ""
+        certified = [whole.key for whole in whole_keys(keys) if certificates.intersection(whole.certificates)]
+        owners = {report.owner for report in self.reports(replica, certified, seconds) if report}
+        if others := owners - {"", self.connection.logins.get(replica).user.lower()}:
+            return (
+                f"this includes a certificate for a key of {list_names(sorted(others))}, whose applications may need it"
+            )
+        return ""
 
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
         """Return cloudhsm-cli's report on each key, with its owners and the users that it is shared with.
@@ -179,46 +194,6 @@ class ChangePlanning(Service):
         """Return the object as the token lists it, or None."""
         with self.use(PlannedTokens).open_step_token(step, results) as (_, token):
             return find_same_object(token, key)
-
-
-def find_same_object(token: Token, key: Key) -> Key | None:
-    """Return the token's object with the class, id, label and fingerprint of this key, or None."""
-    identity = key.identity
-    if not (identity.label or identity.key_id):
-        return next(iter(KeySearch.for_token(token).find_again([key])), None)
-    for candidate in token.objects.find({"label": identity.label, "id": identity.key_id}):
-        if candidate.identity == identity and candidate.material == key.material:
-            return candidate
-    return None
-
-
-def is_certificate(key: Key) -> bool:
-    """Return whether the object is a certificate."""
-    return key.identity.object_class is ObjectClass.CERTIFICATE
-
-
-def certificates_named_like(key: Key, keys: Sequence[Key]) -> list[Key]:
-    """Return the certificates with a private key's label and id."""
-    if key.identity.object_class is not ObjectClass.PRIVATE:
-        return []
-    identity = key.identity._replace(object_class=ObjectClass.CERTIFICATE)
-    return [other for other in keys if other.identity == identity]
-
-
-def unchanged_halves_warning(halves: Sequence[Key], state: str, command: Callable[[Key], str] | None = None) -> str:
-    """Return a warning about the halves of pairs that a plan leaves as they are.
-
-    `state` completes the sentence, such as "not deleted". `command` returns the command that changes a half too.
-    """
-    if not halves:
-        return ""
-    if len(halves) > 1:
-        return f"the other halves of {len(halves)} pairs are {state}; --pair includes them"
-    half = halves[0].identity
-    warning = f"the {HALVES[half.object_class]} key {half} of this pair is {state}; --pair includes it"
-    if command:
-        warning += ", or run: " + command(halves[0])
-    return warning
 
 
 def count_or_name(keys: Sequence[Key]) -> str:

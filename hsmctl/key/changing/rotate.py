@@ -7,7 +7,7 @@ old label: with `--rename-old sign-2024`, the label `sign` then finds the new ke
 The new key's id is chosen when the plan is made, so that a resumed operation finds the key instead of creating a second
 one. Steps that create or rename the new key return its URI as the result "made".
 
-PKCS#11 does not keep labels unique, so they are checked in three ways. `_free_label_checks` searches the token, which
+PKCS#11 does not keep labels unique, so they are checked in three ways. `free_label_checks` searches the token, which
 on a cluster shows only one HSM. `LabelChecks` asks cloudhsm-cli for keys that only some HSMs have. While the plan runs,
 a *claim* in a step's inputs makes the step fail if an unrelated key has taken the label in the meantime.
 """
@@ -19,7 +19,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.settings.hints import ADD_CLIENT, set_token_cluster
@@ -34,11 +34,15 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.changing.attribute_step import AttributeSteps, change_uses
 from hsmctl.key.changing.disable_enable import KeyDisabling
-from hsmctl.key.changing.planning import ChangePlanning, ChangeScope, certificates_named_like
+from hsmctl.key.changing.planning import ChangePlanning, ChangeScope
 from hsmctl.key.changing.set_rename import KeyAttributes, check_can_rename_to
 from hsmctl.key.creating.excess_rights import restrict_to_spec
 from hsmctl.key.creating.generate import NewKeys
-from hsmctl.key.creating.labels import LabelChecks, warn_of_unchecked
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    free_label_checks,
+    warn_of_unchecked,
+)
 from hsmctl.key.creating.shared_labels import SharedLabels
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.creating.wait_step import DISABLING, replication_check
@@ -53,15 +57,13 @@ from hsmctl.key.rules.change_steps import (
     attributes_of_inputs,
     create_step,
     identity_after,
-    key_inputs,
-    key_of_inputs,
     new_identities,
     spec_of_inputs,
     with_label_checks,
 )
 from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.key.rules.labels import future_keys, label_conflicts, public_label_like
+from hsmctl.key.rules.labels import future_keys, public_label_like
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
@@ -74,12 +76,13 @@ from hsmctl.key.rules.rotation_checks import (
 from hsmctl.key.rules.share_checks import ShareInputs, user_check
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, pair_of
-from hsmctl.token.rules.key import LONGEST_LABEL, PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
+from hsmctl.token.rules.key import PAIRED, SIZES, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName, unique_label
-from hsmctl.token.rules.key_pairs import group_of
 from hsmctl.token.rules.key_purpose import USES
+from hsmctl.token.rules.key_record import key_inputs, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of, uri_to_type
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import whole_key_of
 from hsmctl.token.token_opener import find_one
 
 _KINDS = {
@@ -164,7 +167,7 @@ class KeyRotation(Service):
         _check_has_use(old_key, old_name)
         if disable:
             _check_modifiable([old_key], "disabled", "leave out --disable-old")
-        label_checks = _free_label_checks(replica, new_keys, holders, "--label", allow_duplicate=scope.allow_duplicate)
+        label_checks = free_label_checks(replica, new_keys, holders, "--label", allow_duplicate=scope.allow_duplicate)
         added_label = "" if scope.allow_duplicate else old_label or label
         access = self._read_access(replica, old_key, added_label, seconds)
         if access.wanted.has_quorum:
@@ -203,9 +206,10 @@ class KeyRotation(Service):
                 warning += " --bundle approve.json"
             plan = self.use(ChangePlanning).make_plan("", scope, replica, steps, preconditions, (warning,))
         title = self.use(PlannedTokens).title(f"rotate {old_key.title} to {label}", replica)
-        return replace(
-            plan, title=title, warnings=(*access.warnings, *_trust_warnings(old_key, old_label, label), *plan.warnings)
-        )
+        warnings = [*access.warnings, *_trust_warnings(old_key, old_label, label)]
+        if not (old_key.bits or old_key.curve):
+            warnings.append(f"the token does not show the length of {old_key.title}; the new key has {spec.size} bits")
+        return replace(plan, title=title, warnings=(*warnings, *plan.warnings))
 
     def plan_in_place(self, scope: ChangeScope, name: KeyName, old_label: str, *, seconds: float) -> Plan:
         """Plan a rotation after which the new key has the old one's label, and the old key `old_label`.
@@ -243,7 +247,7 @@ class KeyRotation(Service):
             (key for key in future_labels if key.key_type or not replica.cluster_id), "renamed", another_label
         )
         retired_keys = future_keys(key.identity._replace(label=label) for key, label in future_labels.items())
-        label_checks = _free_label_checks(
+        label_checks = free_label_checks(
             replica, retired_keys, holders, "--rename-old", allow_duplicate=scope.allow_duplicate
         )
         if not old_label:
@@ -280,6 +284,7 @@ class KeyRotation(Service):
         if not scope.allow_duplicate and all(check.met for check in preconditions):
             renamed = future_keys(identity._replace(label=label) for identity, label in new_labels.items())
             staying = list((Counter(holders) - Counter(future_labels.keys())).elements())
+            staying = self.use(LabelChecks).without_other_users(replica, staying)
             fix = "first rename that object, or use --allow-duplicate"
             preconditions += self.use(LabelChecks).preconditions(replica, renamed, staying, fix=fix)
         warning = (
@@ -551,28 +556,6 @@ def _id_text(key_id: bytes) -> str:
     return f"0x{key_id.hex()}"
 
 
-def _free_label_checks(
-    replica: Replica, new: Sequence[Key], holders: Sequence[Key], option: str, *, allow_duplicate: bool
-) -> list[Precondition]:
-    """Return a precondition for each label of `new`: that it is valid, and that no unrelated object has it."""
-    fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
-    conflicts = {failure.key_label: failure.why for failure in label_conflicts(new, holders, replica.name)}
-    checks = []
-    for label in dict.fromkeys(key.identity.label for key in new):
-        why = ""
-        if not 0 < len(label) <= LONGEST_LABEL:
-            why = f"a label has 1 to {LONGEST_LABEL} bytes"
-        elif allow_duplicate:
-            continue
-        elif text(label) in conflicts:
-            why = f"it is already in use; {conflicts[text(label)]}"
-        what = f"the label {text(label)} is free"
-        checks.append(
-            Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
-        )
-    return checks
-
-
 def _check_has_use(old: Key, old_name: str) -> None:
     """Refuse to rotate a key that permits nothing, because the new key gets the same uses."""
     if old.attributes.isdisjoint(USES):
@@ -599,9 +582,14 @@ def _trust_warnings(old: Key, old_label: str, label: str) -> tuple[str, ...]:
 
 def _retired_labels(key: Key, keys: Sequence[Key], label: bytes) -> dict[Key, bytes]:
     """Return the labels that a replaced key, its public key and its certificates get; the key comes first."""
-    labels = dict.fromkeys((key, *certificates_named_like(key, keys)), label)
-    for half in group_of(key, keys).public:
+    whole = whole_key_of(key, keys)
+    labels = {key: label}
+    for half in whole.public:
         labels[half] = public_label_like(key.identity.label, half.identity.label, label)
+    successors = {half.identity.label: new_label for half, new_label in labels.items() if half.identity.label}
+    for certificate in whole.certificates:
+        if certificate.identity.label in successors:
+            labels[certificate] = successors[certificate.identity.label]
     return labels
 
 
@@ -653,6 +641,8 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
     """
     kind = KeyKind.X25519 if key.curve == "X25519" else _KINDS.get(key.key_type)
     size = key.curve or str(key.bits or "")
+    if kind in (KeyKind.AES, KeyKind.GENERIC) and not size:  # SoftHSM shows no length of an unwrapped key
+        size = SIZES[kind][0]
     if kind is None or size not in SIZES[kind]:
         algorithm = key.algorithm if kind else key.key_type
         why = f"hsmctl cannot create {algorithm} keys"

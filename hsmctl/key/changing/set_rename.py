@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
@@ -16,28 +17,28 @@ from hsmctl.key.changing.planning import (
     ChangeScope,
     ChooseKeys,
     count_or_name,
-    is_certificate,
-    unchanged_halves_warning,
 )
-from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.creating.labels import LabelChecks, check_not_empty
 from hsmctl.key.creating.shared_labels import SharedLabels
-from hsmctl.key.finding.public_keys import with_pair_hint
+from hsmctl.key.rules.attribute_limits import differing_values
 from hsmctl.key.rules.change_steps import (
     attributes_of_half,
     change_step,
     identity_after,
-    key_of_inputs,
     plan_names,
     value_as_text,
     with_label_checks,
 )
 from hsmctl.key.rules.labels import ANOTHER_LABEL
+from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_pairs import other_halves
+from hsmctl.token.rules.key_record import key_of_inputs
+from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
 
 
@@ -53,14 +54,7 @@ class KeyAttributes(Service):
         change but a new label is therefore refused there before the search, and a new label as soon as a selected
         object turns out to be a key.
 
-        The search also finds the objects that already have the new label or id. An id that an unrelated key has is
-        refused. Without a PKCS#11 library cloudhsm-cli searches, as on a clone that is only set up for replication.
-
-        A single object gets all of `wanted`. In a pair, `verify` for example goes to the public key, `sign` to the
-        private key, and a label to both; a half that gets nothing has no step.
-
-        Last, `LabelChecks` adds a failed precondition if an unrelated key has the new label. That can need
-        cloudhsm-cli, and is skipped if another precondition has already failed without a waiver (is not `met`).
+        Without a PKCS#11 library cloudhsm-cli searches, as on a clone that is only set up for replication.
 
         Raises Conflict if no object matches, several do, or the id is taken. Raises UsageError if the token cannot make
         the change, or cloudhsm-cli cannot be given the label.
@@ -87,6 +81,9 @@ class KeyAttributes(Service):
             self.use(AttributeSteps).check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
             self._check_new_id(scope, key_id, selected, keys)
+        if "extractable" in differing_values(selected[0], wanted) and self._is_hsm1(scope):
+            why = "only hsm2m.medium clusters can change extractable"
+            raise Conflict(f"cannot change {count_or_name(selected)}", why, "leave it out, or create a new key")
         name_for = plan_names(keys)
         if len(selected) > 1:
             values_by_key = {key: attributes_of_half(key, wanted) for key in selected}
@@ -102,37 +99,30 @@ class KeyAttributes(Service):
             )
             for key in changed
         )
-        unchanged_halves = [
-            half
-            for half in other_halves(selected, keys)
-            if attributes_of_half(half, wanted) not in ({}, {"label": half.identity.label})
-        ]
         warnings = (
             _lost_uses_warning(values_by_key),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
-            _old_id_warning(wanted, selected, keys),
-            unchanged_halves_warning(unchanged_halves, "not changed"),
+            _old_id_warning(wanted, selected),
+            *_unchanged_parts_warnings(wanted, selected, keys),
+            self.use(ChangePlanning).foreign_certificates_warning(replica, selected, keys, seconds),
         )
-        if isinstance(label := wanted.get("label"), bytes) and not all(map(is_certificate, changed)):
+        if isinstance(label := wanted.get("label"), bytes) and not all(key.is_certificate for key in changed):
             check_can_rename_to(replica, label)
-        plan = self.use(AttributeSteps).plan(f"change {count_or_name(changed)}", scope, replica, steps, *warnings)
+        plan = self.use(AttributeSteps).plan(
+            f"change {count_or_name(changed)}", scope, replica, changed, steps, *warnings
+        )
         plan = replace(plan, is_redundant=self._has_values(replica, values_by_key, seconds))
         if "label" not in wanted or not all(check.met for check in plan.preconditions):
             return plan
         plan = replace(plan, steps=with_label_checks(plan.steps, allow_duplicate=scope.allow_duplicate))
         if scope.allow_duplicate:
             return plan
-        others = [key for key in keys if key not in changed and key.identity.label == label]
-        if others and any(map(is_certificate, (*changed, *others))):
-            with self.connection.token_opener.open_first([replica], seconds) as (_, open_token):
-                changed = [with_pair_hint(open_token, key) for key in changed]
-                others = [with_pair_hint(open_token, key) for key in others]
-        renamed = [replace(key, identity=identity_after(key.identity, wanted)) for key in changed]
-        label_checks = self.use(LabelChecks).preconditions(replica, renamed, others)
+        label_checks = self.use(LabelChecks).for_renaming(replica, changed, wanted, keys)
         return replace(plan, preconditions=(*label_checks, *plan.preconditions))
 
     def plan_rename(self, scope: ChangeScope, choose: ChooseKeys, label: bytes, *, seconds: float) -> Plan:
         """Plan a new label, which must also be free for the users that the key is shared with."""
+        check_not_empty(label, allow_duplicate=scope.allow_duplicate)
         plan = self.plan_set(scope, choose, {"label": label}, seconds=seconds)
         if scope.allow_duplicate or not all(check.met for check in plan.preconditions):
             return plan
@@ -162,10 +152,13 @@ class KeyAttributes(Service):
             for report in self.use(ChangePlanning).reports(replica, [*values_by_key], seconds)
         )
 
+    def _is_hsm1(self, scope: ChangeScope) -> bool:
+        return bool(scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium")
+
     def _check_new_id(self, scope: ChangeScope, key_id: bytes, selected: Sequence[Key], keys: Sequence[Key]) -> None:
         """Refuse an id if the cluster cannot change ids, or if an unrelated key already has it."""
         what = f"cannot set the id of {count_or_name(selected)}"
-        if scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium":
+        if self._is_hsm1(scope):
             fix = "create a new key, and give it the id with --id"
             raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
         if selected[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
@@ -194,16 +187,34 @@ def _trusted_key_advice(wanted: Mapping[str, bool | bytes]) -> str:
     return "if its wrapping key is not trusted yet, an admin marks it with: " + TRUST_WRAPPING_KEY
 
 
-def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]) -> str:
-    """Return a warning for the applications and certificates that use the id which a key loses."""
+def _unchanged_parts_warnings(
+    wanted: Mapping[str, bool | bytes], selected: Sequence[Key], keys: Sequence[Key]
+) -> Iterator[str]:
+    """Name the parts of the key that keep a value which the selected ones lose."""
+    uri_for = exact_uris(keys)
+    changes = {uri_for(part): differing_values(part, attributes_of_half(part, wanted)) for part in keys}
+    old_labels = {key.identity.label for key in selected}
+
+    def matters(part: Key) -> bool:
+        # A certificate and its key may have different labels on purpose.
+        if "label" in wanted and (part.is_certificate or selected[0].is_certificate):
+            return not old_labels.isdisjoint((part.identity.label, b""))
+        return bool(changes[uri_for(part)])
+
+    def command(uri: str) -> str:
+        if "label" in wanted:
+            return Command("key rename", uri, value_as_text("label", wanted["label"]), cluster=SAME_CLUSTER)
+        words = (f"{name}={value_as_text(name, value)}" for name, value in changes[uri].items())
+        return Command("key set", uri, *words, cluster=SAME_CLUSTER)
+
+    return left_behind_warnings(selected, keys, "not changed", command, matters)
+
+
+def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key]) -> str:
     old_id = selected[0].identity.key_id
     if not old_id or wanted.get("id", old_id) == old_id:
         return ""
-    warning = f"applications that find the key by the id {old_id.hex()} stop working"
-    # The first two fields of an identity are its class and its id.
-    if any(key.identity[:2] == (ObjectClass.CERTIFICATE, old_id) for key in keys if key not in selected):
-        warning += "; its certificate keeps that id, so import it again"
-    return warning
+    return f"applications that find the key by the id {old_id.hex()} stop working"
 
 
 def _lost_uses_warning(settings: Mapping[Key, Mapping[str, bool | bytes]]) -> str:

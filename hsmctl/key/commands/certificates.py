@@ -44,6 +44,7 @@ from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 
 
@@ -236,10 +237,12 @@ def import_certificate(
             replicas, key_name, file_certificates, seconds=choice.seconds
         )
         key_id = certified_key.identity.key_id
-        new_label = new_label or certified_key.identity.label
+        new_label = new_label or certified_key.identity.label or key_name.uri.label or b""  # the last is an alias
     else:
         certificate = _only_certificate(file, file_certificates, chain=chain)
-    import_options = ImportOptions(label=new_label, key_id=key_id, allow_duplicate=allow_duplicate)
+    import_options = ImportOptions(
+        label=new_label, key_id=key_id, allow_duplicate=allow_duplicate, is_label_of_key=bool(key and not label)
+    )
     # The chain is built even without --chain, to tell the operator what is left out.
     certificate_with_chain = KeyFormats().with_issuers(certificate, file_certificates, connection.clock.now())
     importer = connection.use(KeyImportExport)
@@ -259,7 +262,7 @@ def import_certificate(
         stored, *issuers = importer.import_object(replicas, certificate, import_options, seconds=choice.seconds)
     _note_skipped_certificates(session, file_certificates, certificate_with_chain.certificates, chain=chain)
     if key_name and not key_id:
-        _advise_id(session, replicas[0], key_name, file)
+        _advise_id(session, replicas[0], key_name, stored)
     warnings = validity_warnings(certificate, connection.clock.now())
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
@@ -300,20 +303,23 @@ def _note_skipped_certificates(
         session.out.say(f"note: left out {pluralize(unrelated_count, 'certificate')} outside the key's chain")
 
 
-def _advise_id(session: Session, replica: Replica, key: KeyName, file: str) -> None:
+def _advise_id(session: Session, replica: Replica, key: KeyName, certificate: Key) -> None:
     """Print the commands that give a key and its certificate the same id.
 
     Keys that cloudhsm-cli creates have no id by default.
     """
     session.out.say(
         "note: the key has no id; hsmctl joins the certificate to it by the public key, but Java's SunPKCS11 needs "
-        "equal ids. For that, give the key an id and store the certificate again:"
+        "equal ids. For that, give both the same id:"
     )
     cluster = replica.cluster_id or None
-    set_id = Command("key set", key.text, f"id={secrets.token_hex(8)}", cluster=cluster, options={"--pair": True})
-    store = Command("key cert import", file, cluster=cluster, options={"--key": key.text, "--allow-duplicate": True})
-    for command in (set_id, store):
+    new_id = f"id={secrets.token_hex(8)}"
+    on = {} if cluster else {"--on": replica.name}
+    for_key = Command("key set", key.text, new_id, cluster=cluster, options={"--pair": True, **on})
+    for_certificate = Command("key set", uri_of(certificate.identity), new_id, cluster=cluster, options=on)
+    for command in (for_key, for_certificate):
         session.out.say("  " + command)
+    session.out.say("If the id of the certificate cannot be changed, delete the certificate and import it again.")
 
 
 @verb("export", "hsmctl key cert export tls-2027")

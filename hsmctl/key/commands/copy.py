@@ -33,7 +33,6 @@ from hsmctl.key.commands.selection import (
     KeySelection,
     apply_uri_token,
     choose_keys,
-    resolve_to_private_half,
 )
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, token_name
 from hsmctl.key.copying.copy import KeyCopy
@@ -41,6 +40,7 @@ from hsmctl.key.copying.replicate import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.creating.if_missing import check_no_duplicate
 from hsmctl.key.rules.copy_rules import CopyEnd
 from hsmctl.token.replicas import with_crypto_user
+from hsmctl.token.rules.key_name import KeyPart
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import no_hsm_error
 
@@ -121,7 +121,7 @@ def copy_keys(
         with choice.explain_missing_key():
             replicated_keys = None
             if keys or terms:
-                replicated_keys = choose_keys(choice, keys, terms, resolve_to_private_half)
+                replicated_keys = choose_keys(choice, keys, terms, KeyPart.PRIVATE)
                 # Called only to refuse key URIs that name another token.
                 apply_uri_token(choice, replicated_keys.names)
             return _replicate(
@@ -147,7 +147,7 @@ def copy_keys(
         # Called for its effect: from here on, the cluster is reached only through this host.
         use_only_host(session, client, [Replica.implied(cluster_id)], crypto_user)
     with choice.explain_missing_key():
-        selection = choose_keys(choice, keys, terms)
+        selection = choose_keys(choice, keys, terms, KeyPart.HALF, twin_of=lambda *_: None, with_alias=True)
     # Called only to refuse key URIs that name another token.
     apply_uri_token(choice, selection.names)
 

@@ -19,9 +19,9 @@ from hsmctl.key.commands.selection import (
     change_scope,
     choose_keys,
     pair_option,
-    resolve_for_cli,
 )
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.token.rules.key_name import KeyPart
 
 
 @verb(
@@ -52,7 +52,7 @@ def delete_keys(
     pair: bool,
 ) -> int:
     """Delete keys permanently. Only a backup can restore them; the plan names the latest one."""
-    selection = choose_keys(choice, keys, terms, resolve_for_cli, pair=pair)
+    selection = choose_keys(choice, keys, terms, KeyPart.NAMED, pair=pair)
     return run_change(
         session,
         options,

@@ -16,10 +16,10 @@ from hsmctl.key.commands.selection import (
     change_scope,
     choose_keys,
     pair_option,
-    resolve_for_cli,
     run_with_bundle,
 )
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
+from hsmctl.token.rules.key_name import KeyPart
 
 
 @verb("disable", "hsmctl key disable old-kek older-kek", "hsmctl key disable --filter 'tmp-*' --dry-run")
@@ -43,7 +43,7 @@ def disable_keys(
 
     `key enable` undoes it.
     """
-    selection = choose_keys(choice, keys, terms, resolve_for_cli, pair=pair)
+    selection = choose_keys(choice, keys, terms, KeyPart.HALF, pair=pair)
     return run_with_bundle(
         session,
         options,
@@ -73,7 +73,7 @@ def enable_keys(
     pair: bool,
 ) -> int:
     """Enable disabled keys again. The journal of this machine has their previous uses."""
-    selection = choose_keys(choice, keys, terms, resolve_for_cli, pair=pair)
+    selection = choose_keys(choice, keys, terms, KeyPart.HALF, pair=pair)
     return run_with_bundle(
         session,
         options,

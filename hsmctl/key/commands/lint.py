@@ -110,6 +110,8 @@ class RuleRow:
     unjudged: int
     why_not: str | None
     """Why the rule does not apply."""
+    note: str | None = None
+    """What the rule is about, but did not find or could not look for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -237,6 +239,7 @@ def _rule_row(result: RuleResult, verdict: LintResult) -> RuleRow:
         findings=result.broken,
         unjudged=result.unjudged,
         why_not=result.beyond or None,
+        note=result.note or None,
     )
 
 
@@ -274,6 +277,8 @@ def _lint_lines(document: KeyLint, page: Page, *, names_rules: bool = False) -> 
     for rule in document.rules:
         if rule.why_not:
             yield from wrap_words("–", f"{rule.rule} does not apply: {rule.why_not}".split(), page.width, 2)
+        elif rule.note and explains and rule.outcome == "kept":
+            yield from wrap_words("–", f"{rule.rule}: {rule.note}".split(), page.width, 2)
     yield from wrap_words(_summary_mark(document).glyph, _summary(document).split(), page.width, 2)
     # Say whose keys were checked if that was not all of them (`complete`), unless a line above has said so.
     if document.key_scope and not unlisted and (explains or not document.key_scope.complete):

@@ -42,8 +42,8 @@ from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.key_pairs import JoinedBy, group_of
+from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import JoinedBy
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Replica
 
@@ -126,6 +126,8 @@ class KeyShown:
     """The URI of the other key of its pair."""
     joined_by: JoinedBy | None = None
     """How the two keys of the pair were matched."""
+    certificates: tuple[str, ...] = ()
+    """The URIs of its certificates that share a label or an id with it."""
     sharing: KeySharing | None = None
     """Null if it is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None
@@ -332,7 +334,7 @@ def _describe_key(choice: TokenChoice, name: KeyName) -> tuple[Replica, Key, Key
         matched = _find_key_or_pair(search, name, replica.name)
         row = key_row(matched, choice.label(replica), name.uri.fingerprint)
         document = KeyShown(replica=replica.name, key=row, values=token.objects.values(matched))
-        return replica, matched, _add_other_half(document, matched, search)
+        return replica, matched, _add_other_parts(document, matched, search)
 
     replicas = choice.replicas(name.uri)
     try:
@@ -362,8 +364,7 @@ def _add_report(document: KeyShown, report: ReportedKey | None) -> KeyShown:
 
 def _find_key_or_pair(search: KeySearch, name: KeyName, where: str) -> Key:
     """Return the object that `key show` describes for a name: a key before a certificate, and of a pair the private."""
-    named = search.find_named([name])
-    return name.twin or choose(name, named, tuple(ObjectClass), where)
+    return name.twin or search.find_part(name, tuple(ObjectClass), where)
 
 
 def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) -> tuple[Key, KeyShown]:
@@ -376,16 +377,16 @@ def _describe_through_cli(choice: TokenChoice, replica: Replica, name: KeyName) 
         report = source.report_of(matched)
         row = key_row(matched, "", name.uri.fingerprint)
         document = _add_report(KeyShown(replica=replica.name, key=row, values=public_values(report)), report)
-        return matched, _add_other_half(document, matched, search)
+        return matched, _add_other_parts(document, matched, search)
 
 
-def _add_other_half(document: KeyShown, key: Key, search: KeySearch) -> KeyShown:
-    """Add the URI of the pair's other key to the document, if there is exactly one such key."""
+def _add_other_parts(document: KeyShown, key: Key, search: KeySearch) -> KeyShown:
+    """Add the URIs of the key's certificates and, if there is exactly one, of its other half."""
     if key.identity.object_class not in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
         return document
-    search.find_related([key])
+    private, public, joined_by, certificates = search.find_whole(key)
     keys = search.keys
-    private, public, joined_by = group_of(key, keys)
+    document = replace(document, certificates=tuple(map(exact_uris(keys), certificates)))
     others = [private] if key in public else public
     if len(others) == 1:
         return replace(document, other_half=exact_uris(keys)(others[0]), joined_by=joined_by)
@@ -665,6 +666,7 @@ def _shown_lines(document: KeyShown, page: Page) -> list[str]:
     ]
     if document.other_half:
         pairs.append(("paired with", f"{document.other_half} (matched by {document.joined_by})"))
+    pairs += (("certificate", uri) for uri in document.certificates)
     if document.sharing:
         pairs += document.sharing.cells.items()
     if document.sharing_unknown:

@@ -31,14 +31,19 @@ from hsmctl.key.commands.token_options import TokenChoice
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.rules.share_checks import NEEDS_APPROVALS
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName, choose
-from hsmctl.token.rules.key_pairs import group_of, other_halves, with_unknown_half
+from hsmctl.token.rules.key_name import KeyName, KeyPart, aliased_keys, choose_part
+from hsmctl.token.rules.key_pairs import other_halves, with_unknown_half
+from hsmctl.token.rules.whole_key import whole_key_of
 
 FILTER_HELP = "All keys that match these terms, as in key list; they are shown first. Only id:HEX matches an id."
 bundle_option = click.option(
     "--bundle", cls=Rare, metavar="FILE", default="", help="File for requesting approvals, if the key has a quorum."
 )
 pair_option = click.option("--pair", is_flag=True, help="Include the other half of each key pair.")
+
+
+TwinChoice = Callable[[KeyName, Sequence[Key]], Key | None]
+"""Returns which of several indistinguishable keys a name means; None if the command cannot tell them apart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,14 +85,17 @@ def choose_keys(
     choice: TokenChoice,
     names: Sequence[str],
     terms: str,
-    key_named: Callable[[KeyName, Sequence[Key]], Key] | None = None,
+    part: KeyPart,
     *,
+    twin_of: TwinChoice = lambda name, _: name.twin,
+    with_alias: bool = False,
     pair: bool = False,
 ) -> KeySelection:
     """Build the selection from key names or from the filter `terms`; exactly one of them must be given.
 
     Args:
-        key_named: Resolves one name to a key; `resolve_name` by default.
+        twin_of: By default a key-reference decides, which is all that cloudhsm-cli needs.
+        with_alias: Also select the certificate whose label has named a key.
         pair: Also select the other half of each pair.
     """
     if names and terms.strip():
@@ -99,7 +107,7 @@ def choose_keys(
     warnings: list[str] = []
     pick: ChooseKeys
     if key_names:
-        pick = partial(_keys_by_names, key_names, key_named or resolve_name)
+        pick = partial(_keys_by_names, key_names, part, twin_of, with_alias=with_alias)
     else:
         pick = partial(_filter_keys, choice, KeyFilter(choice, terms, for_change=True), warnings)
     if pair:
@@ -108,13 +116,15 @@ def choose_keys(
 
 
 def _keys_by_names(
-    names: Sequence[KeyName], key_named: Callable[[KeyName, Sequence[Key]], Key], keys: Sequence[Key]
+    names: Sequence[KeyName], part: KeyPart, twin_of: TwinChoice, keys: Sequence[Key], *, with_alias: bool
 ) -> list[Key]:
-    """Return the key of each name, without repeats."""
+    """Return the objects of the names, without repeats."""
     selected = {}
     for name in names:
-        key = key_named(name, keys)
+        key = twin_of(name, keys) or choose_part(name, keys, part)
         selected[key, name.twin and name.reference] = key
+        if with_alias and key in aliased_keys(name, keys):
+            selected |= {(alias, None): alias for alias in whole_key_of(key, keys).aliases if name.fits(alias)}
     return list(selected.values())
 
 
@@ -152,34 +162,6 @@ def _include_other_halves(pick: ChooseKeys, warnings: list[str]) -> ChooseKeys:
         )
 
     return pick_pairs
-
-
-def resolve_name(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Return the one object among `keys` that has this name.
-
-    If several match, as the halves of a pair do, the secret or private key is taken, unless the name is a URI with a
-    class. Raises NoSuchKey if none matches, and Conflict if the name is still ambiguous.
-    """
-    name = replace(name, accepts_twin=False)  # a step finds its key again by name and fingerprint
-    if name.uri.object_class is not None or sum(name.fits(key) for key in keys) == 1:
-        return choose(name, keys, ())
-    return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
-
-
-def resolve_for_cli(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find one key for a change that cloudhsm-cli makes, which needs only its key-reference."""
-    return name.twin or resolve_name(name, keys)
-
-
-def resolve_to_private_half(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find one key by its name; the public key of a pair stands for its private key.
-
-    A URI with `type=` (`names_one_half`) means exactly the object that it names.
-    """
-    key = resolve_for_cli(name, keys)
-    if name.names_one_half or key.identity.object_class is not ObjectClass.PUBLIC:
-        return key
-    return group_of(key, keys).key
 
 
 def apply_uri_token(choice: TokenChoice, names: Sequence[KeyName]) -> TokenChoice:

@@ -29,14 +29,12 @@ from hsmctl.key.commands.selection import (
     change_scope,
     choose_keys,
     pair_option,
-    resolve_for_cli,
-    resolve_name,
     run_with_bundle,
 )
 from hsmctl.key.commands.token_options import TokenChoice, allow_duplicate_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.token.rules.key import Key, ObjectClass
-from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_name import KeyName, KeyPart
 from hsmctl.token.rules.key_purpose import parse_attributes
 
 _LONGEST_ID = 128
@@ -77,8 +75,8 @@ def set_attributes(
 
     For a cluster this uses cloudhsm-cli on a client host. There an admin sets trusted, and the owner all others.
     """
-    selection = choose_keys(choice, (key,), "", resolve_for_cli, pair=pair)
     id_words = [word for word in attributes if word.lower().startswith(("id=", "cka_id="))]
+    selection = choose_keys(choice, (key,), "", KeyPart.HALF, with_alias=bool(id_words), pair=pair)
     settings = parse_attributes((word for word in attributes if word not in id_words), also_settable=(TRUSTED,))
     # A prefix, as in `public.verify`, never selects another key. It must fit the named key, and is then dropped.
     if pair and any("." in name for name in settings):
@@ -151,7 +149,7 @@ def rename_key(
     allow_duplicate: bool,
 ) -> int:
     """Change the label of one key. For a cluster this uses cloudhsm-cli on a client host."""
-    selection = choose_keys(choice, (key,), "", _resolve_allowing_duplicates, pair=pair)
+    selection = choose_keys(choice, (key,), "", KeyPart.NAMED, twin_of=_any_twin, pair=pair)
     encoded = label.encode(errors="surrogateescape")
     return run_with_bundle(
         session,
@@ -179,16 +177,11 @@ def _pick_no_public_key(pick: ChooseKeys, keys: Sequence[Key]) -> Sequence[Key]:
     return selected
 
 
-def _resolve_allowing_duplicates(name: KeyName, keys: Sequence[Key]) -> Key:
-    """Find one key by its name, or the first of several indistinguishable keys.
-
-    The latter needs a URI with a class that hsmctl printed for such keys, which `uri.is_shared` shows. Only `key
-    rename` accepts it, because the new label makes the keys distinguishable.
-    """
-    matching = [key for key in keys if name.fits(key)]
-    if matching and name.uri.is_shared and name.uri.object_class:
-        return name.twin or matching[0]
-    return resolve_name(name, keys)
+def _any_twin(name: KeyName, keys: Sequence[Key]) -> Key | None:
+    """Accept a URI that hsmctl printed for indistinguishable keys, because the new label tells them apart."""
+    if name.uri.is_shared and name.uri.object_class:
+        return name.twin or next(filter(name.fits, keys), None)
+    return None
 
 
 def _new_id(word: str) -> bytes:

@@ -23,11 +23,11 @@ from hsmctl.key.commands.selection import (
     bundle_path,
     change_scope,
     choose_keys,
-    resolve_to_private_half,
     run_with_bundle,
 )
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.rules.share_checks import SharingWanted
+from hsmctl.token.rules.key_name import KeyPart
 
 _OWNER_HELP = "Crypto user who owns the keys and logs in. Default: the configured one."
 
@@ -116,7 +116,7 @@ def _change_sharing(
         requested, users=tuple(dict.fromkeys(map(check_name, requested.users))), bundle=bundle_path(requested.bundle)
     )
     with choice.explain_missing_key():  # here the choice has the user of --owner
-        selection = choose_keys(choice, keys, terms, resolve_to_private_half)
+        selection = choose_keys(choice, keys, terms, KeyPart.PRIVATE)
         return run_with_bundle(
             session,
             options,

@@ -17,6 +17,7 @@ import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial
@@ -32,19 +33,16 @@ from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.creating.excess_rights import reject_new_key, remove_excess_rights
 from hsmctl.key.creating.if_missing import check_existing_copy
-from hsmctl.key.creating.labels import LabelChecks
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    conflicts_among,
+    read_back,
+)
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.creating.wait_step import replication_check
-from hsmctl.key.finding.public_keys import public_key_of, with_pair_hint
+from hsmctl.key.finding.public_keys import public_key_of
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
-from hsmctl.key.rules.change_steps import (
-    KeyAction,
-    TokenInputs,
-    allows_duplicate,
-    key_of_inputs,
-    plan_names,
-    with_label_checks,
-)
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, allows_duplicate, plan_names, with_label_checks
 from hsmctl.key.rules.copy_rules import (
     SECRET,
     CopyEnd,
@@ -64,7 +62,7 @@ from hsmctl.key.rules.copy_rules import (
     same_fingerprint,
     with_serials,
 )
-from hsmctl.key.rules.labels import label_conflicts
+from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.rights import as_words, restrictions_of
 from hsmctl.key.token_errors import explain_certificate_storage
 from hsmctl.token.io.agent_tokens import Token
@@ -73,7 +71,8 @@ from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.key import CLASS_NUMBERS, Identity, Key, ObjectClass, ProofKind
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_name import KeyName
-from hsmctl.token.rules.key_pairs import distinct_keys, other_halves
+from hsmctl.token.rules.key_pairs import other_halves
+from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
@@ -134,7 +133,12 @@ class KeyCopy(Service):
             account: The AWS account id; empty if neither end is a cluster.
             dry_run: Use no key, not even to compare it with an existing copy.
         """
-        source_content, source_inputs = self._read_end(source, "from", lambda search: search.find_candidates(names))
+
+        def find_originals(search: KeySearch) -> None:
+            search.find_candidates(names)
+            search.find_loose_certificates()
+
+        source_content, source_inputs = self._read_end(source, "from", find_originals)
         selected = tuple(choose(source_content.keys))
         if not selected:
             raise NotFound("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
@@ -183,10 +187,7 @@ class KeyCopy(Service):
                 *label_checks,
                 *uncompared,
             ),
-            warnings=tuple(
-                f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
-                for key in other_halves(objects, source_content.keys)
-            ),
+            warnings=tuple(_not_copied_warnings(objects, source_content.keys, source, target)),
         )
 
     def _has_copy(self, step: Step, original: Key, target: TokenContent, *, dry_run: bool) -> bool | None:
@@ -211,26 +212,19 @@ class KeyCopy(Service):
         self, objects: Sequence[Key], source: CopyEnd, target: CopyEnd, on_target: Sequence[Key]
     ) -> tuple[Precondition, ...]:
         """Check that the copies share no label with an unrelated object of the target, nor with each other."""
-        keys = [group.key for group in distinct_keys(objects)]
-        if doubled := label_conflicts(keys, keys, source.replica.name, rename_advice(keys, keys, source)):
+        if doubled := conflicts_among(objects, source.replica.name, lambda keys: rename_advice(keys, keys, source)):
             return doubled
         # `check_keys` reports the objects that are there already.
         identities = {key.identity for key in objects}
         labels = {identity.label for identity in identities} - {b""}
         holders = [key for key in on_target if key.identity.label in labels and key.identity not in identities]
-        if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in holders):
-            with self.connection.token_opener.open_first([target.replica], seconds_left()) as (_, token):
-                holders = [with_pair_hint(token, key) for key in holders]
         fix = rename_advice(objects, holders, target)
         return self.use(LabelChecks).preconditions(target.replica, objects, holders, fix=fix)
 
-    def _check_label(self, step: Step, target: Replica, token: Token, original: Key) -> None:
+    def _check_label(self, step: Step, target: Replica, token: Token, original: Key) -> list[Key] | None:
         """Raise Conflict if the copy's name has been taken since the plan was made."""
         _check_name_unused(token, original, target)
-        if not allows_duplicate(step):
-            holders = KeySearch.for_token(token).find_labels([original.identity.label])
-            fix = "rename that key and resume the operation, or abandon it"
-            self.use(LabelChecks).check(target, [original], [with_pair_hint(token, key) for key in holders], fix=fix)
+        return None if allows_duplicate(step) else self.use(LabelChecks).check_copy(target, token, original)
 
     @property
     def runners(self) -> Mapping[str, Runner]:
@@ -347,8 +341,9 @@ class KeyCopy(Service):
                         )
                     yield f"{target.name} unwraps it"
                     with self._open_token(step, "to") as (target, token):
-                        self._check_label(step, target, token, wrapped.original)
-                        if self._unwrap(token, name, wrapped):
+                        earlier = self._check_label(step, target, token, wrapped.original)
+                        if copy := self._unwrap(token, name, wrapped):
+                            read_back(target, token, [copy], earlier)
                             later_errors.enter_context(_after_unwrap(key))
                             break
                     yield f"{target.name} could not unwrap RSA-OAEP with SHA-256; trying SHA-1"
@@ -382,10 +377,10 @@ class KeyCopy(Service):
             data = token.uses.wrap(aes_key, original, aes_key_wrap(source_facts)).data
             return _WrappedKey(sealed, data, original, hash_name, point)
 
-    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> bool:
+    def _unwrap(self, token: Token, name: TransportName, wrapped: _WrappedKey) -> Key | None:
         """Unwrap the key with its original attributes, and delete a copy that differs from the original.
 
-        Return False if the target could not unwrap the AES key and another OAEP hash should be tried.
+        Return None if the target could not unwrap the AES key and another OAEP hash should be tried.
         """
         facts = token.objects.describe()
         original = wrapped.original
@@ -394,7 +389,7 @@ class KeyCopy(Service):
         except DeviceError:
             if wrapped.hash_name == _FALLBACK_OAEP_HASH:
                 raise
-            return False
+            return None
         try:
             template = {**_copy_template_for(token, original), **wrapped.public}
             copy = token.uses.unwrap(aes_key, wrapped.data, aes_key_wrap(facts), template)
@@ -404,7 +399,7 @@ class KeyCopy(Service):
             why = f"{error.why}; the copy must have {as_words(restrictions)}, which the target may not support"
             raise DeviceError(error.what, why, error.hint, ckr=error.ckr) from error
         _check_copy(token, original, copy)
-        return True
+        return copy
 
     def _create_public(self, step: Step, key: Key) -> None:
         """Copy a public key or certificate by creating it on the target from its values."""
@@ -454,6 +449,19 @@ class KeyCopy(Service):
         return self.use(PlannedTokens).open_token(
             step.inputs, TokenInputs.at(step.inputs, end).cluster, seconds_left(), end
         )
+
+
+def _not_copied_warnings(
+    objects: Sequence[Key], on_source: Sequence[Key], source: CopyEnd, target: CopyEnd
+) -> Iterator[str]:
+    halves = other_halves(objects, on_source)
+    for key in halves:
+        yield f"the private key {key.identity} is not copied; to copy the whole pair, name it too"
+    options = {"--from": source.replica.name, "--to": target.replica.name}
+    if user := source.replica.user or target.replica.user:
+        options["--crypto-user"] = user
+    command = partial(Command, "key copy", cluster=None, options=options)
+    yield from left_behind_warnings(objects, on_source, "not copied", command, lambda part: part not in halves)
 
 
 def _target_of(step: Step) -> str:

@@ -36,11 +36,12 @@ from hsmctl.host.approval import AdminAccess, SigningKey
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, Role
 from hsmctl.key.admin_login.admins import Admins
-from hsmctl.key.creating.labels import keys_with_labels
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    keys_with_labels,
+)
 from hsmctl.key.finding.cli_search import ReportedSource
-from hsmctl.key.finding.sync_problems import KeyProblems
 from hsmctl.key.rules import replication as rules
-from hsmctl.key.rules.labels import missing_key_label_conflicts
 from hsmctl.key.rules.replication import ClusterContent, key_name
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.token.key_search import MOST_SEARCHES, KeySearch
@@ -230,9 +231,7 @@ class KeyReplication(Service):
         """
         if route.allow_duplicate:
             return ()
-        identities = tuple(reports_of(keys))
-        conflicts = self.use(KeyProblems).label_conflicts(route.clone, identities, {key.reference for key in keys})
-        return conflicts or missing_key_label_conflicts(route.clone, identities, on_clone, source.keys)
+        return self.use(LabelChecks).for_replicating(route.clone, keys, on_clone, source.keys)
 
     def _check_again(self, _: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check both clusters again for the keys that are still to be replicated."""

@@ -13,9 +13,13 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creating.excess_rights import check_name_is_free, remove_excess_rights
+from hsmctl.key.creating.excess_rights import remove_excess_rights
 from hsmctl.key.creating.if_missing import ExistingKeys, source_digest
 from hsmctl.key.creating.interruption import track_creation_request
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    read_back,
+)
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes
@@ -183,13 +187,15 @@ class KeyDerive(Service):
         break_glass = self.connection.check_may_write()
 
         def derive_on_token(replica: Replica, token: Token) -> Key:
-            check_name_is_free(self.connection, token, replica, wanted, ObjectClass.SECRET)
+            earlier = self.use(LabelChecks).check_new(replica, token, wanted, ObjectClass.SECRET)
             key = find_one(token, name, (ObjectClass.SECRET,), replica.name)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "by": str(key.identity)}
             fields["made_from"] = source_digest(key, mechanism, b"%d" % bits)
             self.journal.append("key-derive", {**fields, "mechanism": mechanism.name, "break_glass": break_glass})
             what = f"{replica.name} does not support HKDF"
             with track_creation_request(wanted.label), explain_unsupported(token, what, [mechanism.name], DERIVES):
-                return remove_excess_rights(token, token.uses.derive(key, mechanism, template), template)
+                derived = remove_excess_rights(token, token.uses.derive(key, mechanism, template), template)
+                read_back(replica, token, [derived], earlier)
+            return derived
 
         return self.connection.token_opener.change(replicas, seconds, derive_on_token)

@@ -12,17 +12,18 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
+from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.time_limit import answer_timeout
 from hsmctl.connection import Service
-from hsmctl.key.creating.excess_rights import check_id_is_free, restrict_to_spec
+from hsmctl.key.creating.excess_rights import restrict_to_spec
 from hsmctl.key.creating.interruption import is_uncertain, track_creation_request
-from hsmctl.key.creating.labels import LabelChecks
-from hsmctl.key.finding.sync_problems import KeyProblems
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    read_back,
+)
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.key.rules.labels import future_keys, label_conflicts
 from hsmctl.key.token_errors import generate_or_explain
 from hsmctl.sync.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
 from hsmctl.token.io.agent_tokens import Token
@@ -103,12 +104,12 @@ class NewKeys(Service):
             if not allow_duplicate:
                 self._check_name(spec, token, replicas, watch, deadline - self.clock.monotonic())
             self.journal.append("key-generate", {"spec": spec, **journal_fields, "break_glass": break_glass})
-            keys = self._generate_on_token(first_replica, token, spec, access)
+            keys, holders = self._generate_on_token(first_replica, token, spec, access, allow_duplicate=allow_duplicate)
             seen_on: tuple[str, ...] = (first_replica.name,)
             try:
                 copied_by = self._replication_deadline(deadline)
                 coverage = watch.ask([key.identity for key in keys], copied_by)
-                listed = _try_finding(first_replica, token, keys)
+                listed = {first_replica.name: holders}
                 open_token.close()  # another token may wait for its SoftHSM folder
                 created = self._wait_until_listed(keys, replicas, listed, coverage, copied_by, deadline)
                 seen_on = created.seen_on
@@ -131,21 +132,18 @@ class NewKeys(Service):
         that went missing. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
         """
         first, *others = replicas
-        _check_name_is_free(spec, _find_namesakes(spec, KeySearch.for_token(token)), first)
+        namesakes = [(first, _find_namesakes(spec, KeySearch.for_token(token)))]
         errors = []
         single_hsms = [other for other in others if other.is_single_hsm and not other.absent]
         for reading in self._search_each(single_hsms, partial(_find_namesakes, spec), seconds):
             if isinstance(reading.outcome, Ok):
-                _check_name_is_free(spec, reading.outcome.value.keys, reading.replica)
+                namesakes.append((reading.replica, reading.outcome.value.keys))
             else:
+                namesakes.append((reading.replica, ()))
                 errors.append(reading.outcome.error)
+        self.use(LabelChecks).check_generating(new_identities(spec), namesakes, watch.session)
         for error in errors:
             raise Unreachable(f"cannot check that label {text(spec.label)!r} is free", str(error), error.hint)
-        if single_hsms:
-            for failure in self.use(KeyProblems).label_conflicts(first.cluster_id, new_identities(spec)):
-                failure.check()
-        else:
-            self.use(LabelChecks).check(first, future_keys(new_identities(spec)), (), watch.session)
 
     def _search_each(
         self, replicas: Sequence[Replica], find: Callable[[KeySearch], Sequence[Key]], seconds: float
@@ -156,15 +154,20 @@ class NewKeys(Service):
 
         return self.use(ReplicaChecks).search(replicas, find, seconds=seconds)
 
-    def _generate_on_token(self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess) -> tuple[Key, ...]:
-        """Generate the objects. After a failure, record in the journal whether they may exist nevertheless."""
+    def _generate_on_token(
+        self, replica: Replica, token: Token, spec: KeySpec, access: KeyAccess, *, allow_duplicate: bool
+    ) -> tuple[tuple[Key, ...], list[Key]]:
+        """Return the new objects, and all with their labels. After a failure, record whether they may exist."""
         try:
             with track_creation_request(spec.label):
                 if access.has_quorum:
                     from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess  # slow to import, and rarely needed
 
-                    return restrict_to_spec(token, self.use(NewKeyAccess).generate(replica, token, spec, access), spec)
-                return restrict_to_spec(token, generate_or_explain(replica, token, spec), spec)
+                    generated = self.use(NewKeyAccess).generate(replica, token, spec, access)
+                else:
+                    generated = generate_or_explain(replica, token, spec)
+                keys = restrict_to_spec(token, generated, spec)
+                return keys, read_back(replica, token, keys, None if allow_duplicate else ())
         except (HsmctlError, KeyboardInterrupt) as error:
             kind = "key-generate-unknown" if is_uncertain(error) else "key-not-generated"
             self.journal.append(kind, {"label": spec.label, "error": str(error) or "interrupted"})
@@ -238,21 +241,3 @@ def _find_namesakes(spec: KeySpec, search: KeySearch) -> Sequence[Key]:
     """Return the objects that have a label or the id of a new key."""
     names = [*(("label", identity.label) for identity in new_identities(spec)), ("id", spec.key_id)]
     return search.find_each({name: value} for name, value in names)
-
-
-def _try_finding(replica: Replica, token: Token, keys: Sequence[Key]) -> dict[str, Sequence[Key]]:
-    """Search the open token for the new keys, and return them under the replica's name.
-
-    The result is empty if the search fails; the caller then opens the token again.
-    """
-    try:
-        return {replica.name: _find_again(keys, KeySearch.for_token(token))}
-    except (DeviceError, Unreachable):
-        return {}
-
-
-def _check_name_is_free(spec: KeySpec, keys: Sequence[Key], replica: Replica) -> None:
-    """Reject a label or id that is in use: PKCS#11 would create a second key that cannot be told apart."""
-    for failure in label_conflicts(future_keys(new_identities(spec)), keys, replica.name):
-        failure.check()
-    check_id_is_free(spec.key_id, keys, replica)

@@ -6,6 +6,7 @@ import hashlib
 import hmac
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -15,9 +16,15 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import AlreadyExists, UsageError
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Service
+from hsmctl.key.creating.interruption import hold_during_creation
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    check_not_empty,
+)
 from hsmctl.key.creating.unwrap_checks import with_size_and_check_value
 from hsmctl.key.finding.cli_reports import ClusterKeys
 from hsmctl.key.finding.public_keys import has_public_key
+from hsmctl.key.io.claims import claim
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
 from hsmctl.key.rules.key_access import KeyAccess
@@ -49,7 +56,9 @@ class ExistingKeys(Service):
             holders = KeySearch.for_token(token).find_labels([spec.label])
             return [key for key in holders if key.identity.object_class in HALVES]
 
+        self._take_turn(replicas, spec.label)
         keys = self.connection.token_opener.read(replicas, seconds_left(), find)
+        keys = self.use(LabelChecks).without_other_users(replicas[0], keys)
         if keys:
             keys.sort(key=lambda key: key.identity.object_class)
             _refuse(spec.label, [*_spec_differences(keys, spec, with_id=with_id)])
@@ -60,6 +69,7 @@ class ExistingKeys(Service):
         self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions, *, with_id: bool
     ) -> tuple[Key, ...]:
         """Return the object of a file, followed by its certificates."""
+        self._take_turn(replicas, wanted.label)
         find = partial(_find_file_objects, imported=imported, wanted=wanted, with_id=with_id)
         keys = self.connection.token_opener.read(replicas, seconds_left(), find)
         if keys and imported.object_class in HALVES:
@@ -95,6 +105,7 @@ class ExistingKeys(Service):
                 _refuse(wanted.label, ["its value is another, or neither a check value nor the journal shows it"])
             return key
 
+        self._take_turn(replicas, wanted.label)
         existing = self.connection.token_opener.read(replicas, seconds_left(), find)
         if existing:
             _refuse(wanted.label, [*self._access_differences(replicas[0], existing, wanted.access)])
@@ -112,6 +123,22 @@ class ExistingKeys(Service):
             and (record.get("label"), record.get("id")) == label_and_id
         ]
         return sources[-1:] == [source] and "local" not in key.attributes  # a local key was generated
+
+    def _take_turn(self, replicas: Sequence[Replica], label: bytes) -> None:
+        """Wait for another command of this machine that creates this label, so that its key is found.
+
+        After half of the time limit the command goes on; `read_back` then decides, as it does between machines.
+        """
+        check_not_empty(label)
+        places = sorted({replica.cluster_id or replica.name for replica in replicas})
+        name = "label-" + hashlib.sha256(repr((places, label)).encode()).hexdigest()
+        deadline = self.clock.monotonic() + seconds_left() / 2
+        while self.clock.monotonic() < deadline:
+            with ExitStack() as lock:
+                if lock.enter_context(claim(self.connection.settings.state_folder / "locks", name)):
+                    hold_during_creation(lock)
+                    return
+            self.clock.sleep(0.1)
 
     def _access_differences(self, replica: Replica, key: Key, access: KeyAccess) -> Iterator[str]:
         """Compare owner, users and quorum. Further users are no difference: `key share` may have added them."""
@@ -200,7 +227,8 @@ def _find_file_objects(
     keys = [key for key in holders if key.identity.object_class is imported.object_class]
     if not keys:
         return ()
-    if imported.object_class is ObjectClass.CERTIFICATE:  # a renewed one is stored beside the old one
+    # A renewed certificate is stored beside the old one, and a cluster shows the public objects of all users.
+    if imported.object_class in (ObjectClass.CERTIFICATE, ObjectClass.PUBLIC):
         keys = [key for key in keys if _has_value(token, key, imported)] or keys
     differences = [*_template_differences(keys[0], import_template(imported, wanted), with_id=with_id)]
     if len(keys) > 1:

@@ -23,11 +23,16 @@ from hsmctl.base.errors import AlreadyExists, Conflict, DeviceError, UsageError
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creating.excess_rights import check_name_is_free, remove_excess_rights
+from hsmctl.key.creating.excess_rights import remove_excess_rights
 from hsmctl.key.creating.interruption import track_creation_request
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    check_chain_label,
+    read_back,
+)
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
-from hsmctl.key.finding.public_keys import has_public_key, shown_public_key, token_fingerprint, with_pair_hint
+from hsmctl.key.finding.public_keys import has_public_key, shown_public_key
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.cli_key_words import unwrap_words
 from hsmctl.key.rules.import_templates import (
@@ -39,12 +44,10 @@ from hsmctl.key.rules.import_templates import (
     public_template,
 )
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.key.rules.labels import label_conflicts, unrelated_holders
 from hsmctl.key.token_errors import explain_certificate_storage, explain_unsupported_type
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
-from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Value
 from hsmctl.token.rules.mechanism import Mechanism
 from hsmctl.token.rules.replica import Replica
@@ -111,10 +114,7 @@ class KeyImportExport(Service):
         break_glass = self.connection.check_may_write()
 
         def import_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
-            _check_same_pair(replica, token, imported, wanted)
-            is_related = partial(_belongs_to_file, token, imported, wanted)
-            check_name_is_free(self.connection, token, replica, wanted, imported.object_class, is_related)
-            _check_label_of_own_pair(replica, token, imported, wanted)
+            earlier = self._check_name(replica, token, imported, wanted)
             self.use(TransportKeys).delete_leftovers(replica, token)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id, "class": imported.object_class}
             self.journal.append("key-import", {**fields, "algorithm": imported.says, "break_glass": break_glass})
@@ -128,6 +128,7 @@ class KeyImportExport(Service):
                     key = self._import_by_unwrapping(replica, token, imported, template, wanted.access)
                 else:
                     key = self._create_object(replica, token, imported, template)
+                read_back(replica, token, [key], earlier)
             self.journal.append("key-imported", {"on": replica.name, "label": wanted.label, "id": wanted.key_id})
             if certificates or imported.object_class is ObjectClass.CERTIFICATE:
                 self.use(CertificateNotes).note_stored(replica, token)
@@ -141,7 +142,9 @@ class KeyImportExport(Service):
         """Return whether `import_chain` has nothing to store."""
 
         def has_all(_: Replica, token: Token) -> bool:
-            return all(_find_stored_certificate(token, part) for part in certificate_templates(imported, wanted))
+            return all(
+                _find_stored_certificate(token, part, wanted) for part in certificate_templates(imported, wanted)
+            )
 
         return self.connection.token_opener.read(replicas, seconds, has_all)
 
@@ -161,10 +164,8 @@ class KeyImportExport(Service):
         break_glass = self.connection.check_may_write()
 
         def store_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
-            if _find_stored_certificate(token, import_template(imported, wanted)) is None:
-                check_name_is_free(self.connection, token, replica, wanted, imported.object_class)
-                _check_same_pair(replica, token, imported, wanted)
-                _check_label_of_own_pair(replica, token, imported, wanted)
+            if _find_stored_certificate(token, import_template(imported, wanted), wanted) is None:
+                self._check_name(replica, token, imported, wanted)
             fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
             details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
             self.journal.append("key-import", {**fields, **details})
@@ -178,6 +179,14 @@ class KeyImportExport(Service):
             return stored
 
         return self.connection.token_opener.change(replicas, seconds, store_on_token)
+
+    def _check_name(
+        self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
+    ) -> list[Key] | None:
+        _check_same_pair(replica, token, imported, wanted)
+        is_related = partial(_belongs_to_file, token, imported, wanted)
+        der = bytes(imported.template["value"]) if imported.object_class is ObjectClass.CERTIFICATE else b""
+        return self.use(LabelChecks).check_new(replica, token, wanted, imported.object_class, is_related, der)
 
     @contextmanager
     def _store_certificates(
@@ -195,12 +204,13 @@ class KeyImportExport(Service):
                 explain_certificate_storage(replica, token, ObjectClass.CERTIFICATE),
             ):
                 for index, template in enumerate(certificate_templates(imported, wanted)):
-                    certificate = _find_stored_certificate(token, template)
+                    certificate = _find_stored_certificate(token, template, wanted)
                     if certificate is None:
                         # Index 0 is the certificate itself; the later ones are its issuers.
                         if index and imported.object_class is ObjectClass.CERTIFICATE:
                             template["label"] = _free_issuer_label(token, wanted.label, index)
-                        _check_certificate_label(replica, token, template, wanted)
+                        if not wanted.allow_duplicate and imported.object_class is not ObjectClass.CERTIFICATE:
+                            check_chain_label(replica, token, bytes(template["label"]), bytes(template["value"]))
                         certificate = self._retry_if_throttled(token, partial(token.objects.create, template))
                         created.append(certificate)
                     certificates.append(certificate)
@@ -302,31 +312,19 @@ def _free_issuer_label(token: Token, label: bytes, first_number: int) -> bytes:
     return next(candidate for candidate in labels if not token.objects.find({"class": 1, "label": candidate}))
 
 
-def _find_stored_certificate(token: Token, template: Mapping[str, Value]) -> Key | None:
+def _find_stored_certificate(token: Token, template: Mapping[str, Value], wanted: ImportOptions) -> Key | None:
     """Return the token's copy of a certificate, or None.
 
-    A key's own certificate must also have the key's id. Issuers have no id and are shared between keys.
+    A key's own certificate must also have the key's id, and a label that was asked for. Issuers are shared.
     """
     digest = _fingerprint(template)
-    for stored in token.objects.find({"class": template["class"]}):
+    search = {"class": template["class"]}
+    if template["label"] == wanted.label and not wanted.is_label_of_key:
+        search["label"] = wanted.label
+    for stored in token.objects.find(search):
         if stored.material and stored.material.digest == digest and template["id"] in (b"", stored.identity.key_id):
             return stored
     return None
-
-
-def _check_certificate_label(
-    replica: Replica, token: Token, template: Mapping[str, Value], wanted: ImportOptions
-) -> None:
-    """Refuse a label that is in use. If the same certificate has it, suggest the --id that links the key to it."""
-    if wanted.allow_duplicate:
-        return
-    for stored in token.objects.find({"class": template["class"], "label": template["label"]}):
-        hint = "choose another --label, or use --allow-duplicate"
-        if stored.identity.key_id and stored.material and stored.material.digest == _fingerprint(template):
-            hint = f"to join the key to it, add --id {stored.identity.key_id.hex()}"
-        raise AlreadyExists(
-            f"label {stored.identity} is already in use", f"{replica.name} has such a certificate", hint
-        )
 
 
 def _fingerprint(certificate: Mapping[str, Value]) -> bytes:
@@ -363,18 +361,6 @@ def _check_same_pair(replica: Replica, token: Token, imported: Imported, wanted:
                 f"{why}, and the file belongs to another private key",
                 "choose another --id",
             )
-
-
-def _check_label_of_own_pair(replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> None:
-    """Refuse a certificate a label that only other pairs have. Beside its own, there may be those of other users."""
-    if imported.object_class is not ObjectClass.CERTIFICATE or not imported.public_key or wanted.allow_duplicate:
-        return
-    identity = Identity(imported.object_class, wanted.key_id, wanted.label)
-    certificate = Key(identity=identity, key_type="", pair_hint=token_fingerprint(imported.public_key))
-    holders = [with_pair_hint(token, key) for key in KeySearch.for_token(token).find_labels([wanted.label])]
-    if unrelated_holders([certificate], holders) == holders:
-        for conflict in label_conflicts([certificate], holders, replica.name):
-            conflict.check()
 
 
 def _token_key_type(token: Token, template: Mapping[str, Value]) -> Mapping[str, int]:

@@ -7,12 +7,12 @@ Both reach the same `Creation` through a context variable.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
+from hsmctl.base.errors import DeviceError, HsmctlError, Partial, Unreachable
 from hsmctl.token.rules.key import text
 
 
@@ -23,6 +23,7 @@ class Creation:
     label: str | None = None
     """The new key's label once the request was sent; None before that, or if the token has refused it."""
     exists: bool = False
+    locks: ExitStack = field(default_factory=ExitStack)
 
     @property
     def outcome(self) -> str:
@@ -44,7 +45,8 @@ def follow_creation() -> Iterator[Creation]:
     creation = Creation()
     token = _CREATION.set(creation)
     try:
-        yield creation
+        with creation.locks:
+            yield creation
     finally:
         _CREATION.reset(token)
 
@@ -63,8 +65,14 @@ def track_creation_request(label: bytes) -> Iterator[None]:
     creation.exists = True
 
 
+def hold_during_creation(locks: ExitStack) -> None:
+    """Take over these locks until the command that creates a key ends."""
+    if creation := _CREATION.get():
+        creation.locks.push(locks.pop_all())
+
+
 def is_uncertain(error: BaseException) -> bool:
     """Return whether a request that ended with this error may still have been carried out."""
     if isinstance(error, DeviceError):
         return error.is_cut_off
-    return isinstance(error, Unreachable | KeyboardInterrupt)
+    return isinstance(error, Partial | Unreachable | KeyboardInterrupt)

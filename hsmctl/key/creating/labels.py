@@ -1,4 +1,4 @@
-"""Checks that the label for a new, copied or renamed object is free on every HSM.
+"""The one place that gives labels: it checks that a label is free on every HSM, and reads it back after a creation.
 
 The PKCS#11 library lists only the keys of the HSM that answers, so a label can look free. cloudhsm-cli asks all HSMs,
 and the stored sync checks also know keys that have vanished since.
@@ -10,13 +10,24 @@ new labels, and `holders` what a search for those labels has found on `replica`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
+from hsmctl.base.errors import (
+    AlreadyExists,
+    Conflict,
+    Denied,
+    DeviceError,
+    HsmctlError,
+    Partial,
+    Unreachable,
+    UsageError,
+)
 from hsmctl.base.settings.tokens import names_aws
 from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
@@ -24,13 +35,28 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.creating.excess_rights import try_delete
 from hsmctl.key.finding.sync_problems import KeyProblems
-from hsmctl.key.rules.labels import ANOTHER_LABEL, label_conflicts, missing_key_label_conflicts
+from hsmctl.key.rules.change_steps import identity_after
+from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.labels import (
+    ANOTHER_LABEL,
+    future_keys,
+    label_conflicts,
+    missing_key_label_conflicts,
+    unrelated_holders,
+)
+from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.background_session import BackgroundSession
-from hsmctl.token.rules.key import Identity, Key, text
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch, find_same_object
+from hsmctl.token.rules.key import LONGEST_LABEL, Identity, Key, ObjectClass, text
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
+from hsmctl.token.rules.key_pairs import distinct_keys
 from hsmctl.token.rules.key_purpose import HALVES
+from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import whole_keys
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -53,8 +79,7 @@ class LabelChecks(Service):
     ) -> None:
         """Raise the first failure of `preconditions`, and log a warning if not every HSM could be asked."""
         checks = self.preconditions(replica, new, holders, session, fix)
-        for check in checks:
-            check.check()
+        _enforce(checks)
         warn_of_unchecked(checks)
 
     def preconditions(
@@ -90,6 +115,116 @@ class LabelChecks(Service):
         with ExitStack() as stack:
             session = session or stack.enter_context(closing(BackgroundSession(self.connection, replica)))
             return self._check_with_cli(replica, session, keys, {key.reference for key in new})
+
+    def check_new(
+        self,
+        replica: Replica,
+        token: Token,
+        wanted: ImportOptions,
+        object_class: ObjectClass,
+        is_related: Callable[[Key], bool] = lambda _: False,
+        der: bytes = b"",
+    ) -> list[Key] | None:
+        """Refuse the label or id of an object to import, unwrap or derive; return `earlier` for `read_back`.
+
+        Args:
+            is_related: Tells whether a half or certificate of another class has the new key's public key.
+            der: The value, if the object is a certificate.
+        """
+        new = Key(identity=Identity(object_class, wanted.key_id, wanted.label), key_type="", der=der)
+        if wanted.allow_duplicate:
+            return None
+        if not wanted.is_label_of_key:
+            check_not_empty(wanted.label)
+        search = KeySearch.for_token(token)
+        earlier = search.find_labels([wanted.label])
+        if new.is_certificate:  # a renewed one has the id of its key, as the old one does
+            self._check_certificate(replica, token, new, earlier)
+            return earlier
+
+        def may_be_related(other: Key) -> bool:
+            classes = {object_class, other.identity.object_class}
+            return len(classes) == 2 and ObjectClass.SECRET not in classes
+
+        same_id = search.find_each([{"id": wanted.key_id}] if wanted.key_id else [])
+        _check_id_is_free(wanted.key_id, [key for key in same_id if not may_be_related(key)], replica)
+        self.check(replica, [new], [key for key in earlier if not (may_be_related(key) and is_related(key))])
+        return earlier
+
+    def check_generating(
+        self,
+        new: Sequence[Identity],
+        namesakes: Sequence[tuple[Replica, Sequence[Key]]],
+        session: BackgroundSession | None,
+    ) -> None:
+        """Refuse the labels or id of a key to generate. Unless several HSMs were searched, cloudhsm-cli is asked."""
+        for replica, holders in namesakes:
+            _enforce(label_conflicts(future_keys(new), holders, replica.name))
+            _check_id_is_free(new[0].key_id, holders, replica)
+        first, _ = namesakes[0]
+        if len(namesakes) > 1:
+            _enforce(self.use(KeyProblems).label_conflicts(first.cluster_id, new))
+        else:
+            self.check(first, future_keys(new), (), session)
+
+    def for_renaming(
+        self, replica: Replica, changed: Sequence[Key], wanted: Mapping[str, object], objects: Sequence[Key]
+    ) -> tuple[Precondition, ...]:
+        """Return the preconditions of a new label. A certificate that is an alias gives it to its key too."""
+        aliased = [whole.key for whole in whole_keys(objects) if set(changed).intersection(whole.aliases)]
+        changed = [*changed, *aliased]
+        holders = [key for key in objects if key not in changed and key.identity.label == wanted["label"]]
+        if holders and any(key.is_certificate for key in (*changed, *holders)):
+            with self.connection.token_opener.open_first([replica], seconds_left()) as (_, token):
+                changed = _with_pair_hints(token, changed)
+                holders = _with_pair_hints(token, holders)
+        renamed = [replace(key, identity=identity_after(key.identity, wanted)) for key in changed]
+        return self.preconditions(replica, renamed, holders)
+
+    def check_renaming(self, replica: Replica, token: Token, key: Key, identity: Identity) -> None:
+        """Raise Conflict if an unrelated object has got the label of `identity` since the plan was made."""
+        renamed, holders = _read_renaming(token, key, identity)
+        if holders:
+            self.check(replica, [renamed], holders)
+
+    def check_copy(self, target: Replica, token: Token, original: Key) -> list[Key]:
+        """Refuse a label that has been taken since the copy was planned; return `earlier` for `read_back`."""
+        holders = _with_pair_hints(token, KeySearch.for_token(token).find_labels([original.identity.label]))
+        self.check(target, [original], holders, fix="rename that key and resume the operation, or abandon it")
+        return holders
+
+    def for_replicating(
+        self, clone: str, keys: Sequence[ReportedKey], on_clone: Iterable[ReportedKey], on_source: Collection[str]
+    ) -> tuple[Precondition, ...]:
+        """Refuse the labels of keys that only some HSMs of the clone have, except for the references `on_source`."""
+        identities = tuple(reports_of(keys))
+        conflicts = self.use(KeyProblems).label_conflicts(clone, identities, {key.reference for key in keys})
+        return conflicts or missing_key_label_conflicts(clone, identities, on_clone, on_source)
+
+    def without_other_users(self, replica: Replica, holders: Sequence[Key]) -> list[Key]:
+        """Leave out the public keys of other crypto users and their certificates, which every user sees.
+
+        They keep nobody from using or replacing a key that already has their label.
+        """
+        from hsmctl.key.finding.key_references import KeyReferences  # slow to import, and rarely needed
+
+        foreign: set[Key] = set()
+        for whole in whole_keys(holders):
+            is_lone = whole.key.identity.object_class is ObjectClass.PUBLIC
+            if is_lone and self.use(KeyReferences).belong_to_others(replica, [whole.key]):
+                foreign.update(whole.parts)
+        return [key for key in holders if key not in foreign]
+
+    def _check_certificate(self, replica: Replica, token: Token, new: Key, holders: Sequence[Key]) -> None:
+        """Refuse a label that a certificate has, or only other keys. Beside its own key, there may be other users'."""
+        holders = _with_pair_hints(token, holders)
+        if unrelated_holders([new], holders) != holders:
+            holders = [key for key in self.without_other_users(replica, holders) if key.is_certificate]
+        fix: str = ANOTHER_LABEL
+        if stored := next((key for key in holders if key.is_certificate), None):
+            rename = Command("key rename", uri_of(stored.identity), Blank("OLD"), cluster=SAME_CLUSTER)
+            fix += "; to renew that certificate, first rename it: " + rename
+        self.check(replica, [new], holders, fix=fix)
 
     def _check_with_cli(
         self, replica: Replica, session: BackgroundSession, keys: Sequence[Identity], own: Collection[str]
@@ -145,6 +280,116 @@ class LabelChecks(Service):
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws
 
 
+def check_not_empty(label: bytes, *, allow_duplicate: bool = False) -> None:
+    """Refuse an empty label: no search finds it, so nothing would keep the key from being created twice."""
+    if not (label or allow_duplicate):
+        raise UsageError("the label is empty", "the object could not be found by it", "give a label")
+
+
+def read_back(
+    replica: Replica,
+    token: Token,
+    created: Sequence[Key],
+    earlier: Sequence[Key] | None,
+    is_related: Callable[[Key], bool] | None = None,
+) -> list[Key]:
+    """Return the objects that have the labels of a new key now; none if the token cannot be searched.
+
+    PKCS#11 cannot reserve a label, so two creations can both find it free. One that then sees the other deletes its own
+    key, which it has not announced yet, and raises Conflict; or Partial, if the key cannot be deleted.
+
+    Args:
+        earlier: The objects that had the label and may keep it; None if any may.
+        is_related: Decides instead of the listing whether another object is a part of the new key.
+    """
+    try:
+        holders = KeySearch.for_token(token).find_labels(key.identity.label for key in created)
+    except (DeviceError, Unreachable) as error:
+        _logger.warning("not checked that only the new key has the label %s: %s", created[0].identity, error)
+        return []
+    if earlier is None:
+        return holders
+    known = Counter((key.identity, key.material) for key in (*created, *earlier))
+    surplus = Counter((key.identity, key.material) for key in holders) - known
+    # Equal objects of a listing are one instance, which the rule would take for the new key itself.
+    others = [replace(key) for key in holders if surplus[key.identity, key.material]]
+    new = created
+    if is_related:
+        others = [key for key in others if not is_related(key)]
+        new = future_keys(key.identity for key in created)
+    for failure in label_conflicts(new, others, replica.name):
+        find = Command("key find", failure.key_label, cluster=SAME_CLUSTER)
+        if [key for key in created if not try_delete(token, key)]:
+            raise Partial(
+                failure.problem, f"{failure.why}; the new object exists too", "rename or delete one; see " + find
+            )
+        raise AlreadyExists(
+            failure.problem,
+            f"{failure.why}; the new object was deleted",
+            "choose another label or, if two commands ran at once, run it again",
+        )
+    return holders
+
+
+def conflicts_among(
+    objects: Sequence[Key], where: str, advise: Callable[[Sequence[Key]], str]
+) -> tuple[Precondition, ...]:
+    """Refuse to copy unrelated keys that share a label."""
+    keys = [group.key for group in distinct_keys(objects)]
+    return label_conflicts(keys, keys, where, advise(keys))
+
+
+def certificate_conflicts(replica: Replica, token: Token, key: Key, identity: Identity) -> tuple[Precondition, ...]:
+    """Refuse a key the label of an unrelated certificate, which `check_renaming_with_cli` cannot see."""
+    renamed, holders = _read_renaming(token, key, identity)
+    return label_conflicts([renamed], [holder for holder in holders if holder.is_certificate], replica.name)
+
+
+def check_renaming_with_cli(session: CliSession, replica: Replica, reference: str, renamed: Identity) -> None:
+    """Raise Conflict if an unrelated key has the new label on any HSM."""
+    holders = [key for key in keys_with_labels(session, [renamed.label]) if key.token and key.reference != reference]
+    if holders:
+        from hsmctl.key.finding.cli_reports import report_by_reference  # slow to import, and rarely needed
+        from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+        key = replace(as_key(report_by_reference(session, reference)), identity=renamed)
+        _enforce(missing_key_label_conflicts(replica.cluster_id, [renamed], holders))
+        _enforce(label_conflicts([key], map(as_key, holders), replica.cluster_id))
+
+
+def check_chain_label(replica: Replica, token: Token, label: bytes, der: bytes) -> None:
+    """Refuse a label that a certificate has. If it is this certificate, suggest the --id that joins the key to it."""
+    for stored in token.objects.find({"class": 1, "label": label}):
+        hint = "choose another --label, or use --allow-duplicate"
+        if stored.identity.key_id and stored.der == der:
+            hint = f"to join the key to it, add --id {stored.identity.key_id.hex()}"
+        raise AlreadyExists(
+            f"label {stored.identity} is already in use", f"{replica.name} has such a certificate", hint
+        )
+
+
+def free_label_checks(
+    replica: Replica, new: Sequence[Key], holders: Sequence[Key], option: str, *, allow_duplicate: bool
+) -> list[Precondition]:
+    """Return a precondition for each label of `new`: that it is valid, and that no unrelated object has it."""
+    fix = OptionAdvice(f"choose another {option}", in_window="choose another label in the form")
+    conflicts = {failure.key_label: failure.why for failure in label_conflicts(new, holders, replica.name)}
+    checks = []
+    for label in dict.fromkeys(key.identity.label for key in new):
+        why = ""
+        if not 0 < len(label) <= LONGEST_LABEL:
+            why = f"a label has 1 to {LONGEST_LABEL} bytes"
+        elif allow_duplicate:
+            continue
+        elif text(label) in conflicts:
+            why = f"it is already in use; {conflicts[text(label)]}"
+        what = f"the label {text(label)} is free"
+        checks.append(
+            Precondition(what=what, problem=f"cannot use the label {text(label)}", holds=not why, why=why, fix=fix)
+        )
+    return checks
+
+
 def warn_of_unchecked(checks: Sequence[Precondition]) -> None:
     """Log a warning for each precondition whose result is unknown; for callers that show no plan."""
     for check in checks:
@@ -161,3 +406,30 @@ def keys_with_labels(session: CliSession, labels: Collection[bytes]) -> Sequence
     if filters is None:
         return session.keys()[0]
     return [key for label_filter in filters for key in session.keys(label_filter)[0]]
+
+
+def _enforce(checks: Iterable[Precondition]) -> None:
+    for check in checks:
+        check.check()
+
+
+def _check_id_is_free(key_id: bytes, keys: Iterable[Key], replica: Replica) -> None:
+    for key in keys:
+        if key.identity.key_id == key_id:
+            why = f"{replica.name} has {key.algorithm} {key.identity}"
+            raise AlreadyExists(f"id {key_id.hex()} is already in use", why, "choose another, or use --allow-duplicate")
+
+
+def _read_renaming(token: Token, key: Key, identity: Identity) -> tuple[Key, list[Key]]:
+    """Return a step's object with its new identity, and the other objects that have that label."""
+    holders = KeySearch.for_token(token).find_labels([identity.label])
+    if holders:
+        key = find_same_object(token, key) or key
+        key, *holders = _with_pair_hints(token, [key, *(holder for holder in holders if holder != key)])
+    return replace(key, identity=identity), holders
+
+
+def _with_pair_hints(token: Token, keys: Sequence[Key]) -> list[Key]:
+    from hsmctl.key.finding.public_keys import with_pair_hint  # loads cryptography
+
+    return [with_pair_hint(token, key) for key in keys]

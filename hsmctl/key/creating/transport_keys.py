@@ -61,7 +61,7 @@ class TransportKeys(Service):
                 continue
             name = TransportName.from_id(bytes.fromhex(str(record["id"])))
             # `claim` yields True if it got the lock, which means that no running command uses these keys.
-            with claim(self._lock_folder, name.key_id) as abandoned:
+            with claim(self._lock_folder, f"transport-{name.key_id.hex()}") as abandoned:
                 if not abandoned:
                     continue
                 try:
@@ -74,7 +74,7 @@ class TransportKeys(Service):
     def reserve_name(self) -> Iterator[TransportName]:
         """Yield a new name, whose keys no other command of this machine deletes during the block."""
         name = TransportName.fresh()
-        with claim(self._lock_folder, name.key_id):
+        with claim(self._lock_folder, f"transport-{name.key_id.hex()}"):
             try:
                 yield name
             except DeviceError as error:

@@ -11,14 +11,19 @@ import hashlib
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from hsmctl.base.errors import DeviceError, UsageError
 from hsmctl.base.pem import binary_of
 from hsmctl.connection import Service
 from hsmctl.key.cloudhsm_limits import CloudHsmLimits
-from hsmctl.key.creating.excess_rights import check_name_is_free, reject_new_key, remove_excess_rights
+from hsmctl.key.creating.excess_rights import remove_excess_rights
 from hsmctl.key.creating.if_missing import ExistingKeys, source_digest
 from hsmctl.key.creating.interruption import track_creation_request
+from hsmctl.key.creating.labels import (
+    LabelChecks,
+    read_back,
+)
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.creating.transport_keys import (
     TransportKeys,
@@ -32,7 +37,6 @@ from hsmctl.key.finding.public_keys import has_public_key, shown_public_key
 from hsmctl.key.rules.algorithm_options import check_key_type
 from hsmctl.key.rules.copy_rules import same_fingerprint
 from hsmctl.key.rules.import_templates import KEY_TYPE_NUMBERS, ImportOptions, import_attributes, import_template
-from hsmctl.key.rules.labels import future_keys, label_conflicts
 from hsmctl.key.rules.wrap_options import WrapOptions, rsa_block_size
 from hsmctl.key.token_errors import SAME_MASK_HINT, explain_missing_trust, explain_refused_use, missing_attributes_error
 from hsmctl.token.io.agent_tokens import Token
@@ -223,8 +227,8 @@ class KeyWrapping(Service):
 
         def accept(replica: Replica, token: Token, key: Key) -> Key:
             key = remove_excess_rights(token, key, template)
-            if not (secret or wanted.allow_duplicate):
-                _check_label(replica, token, key)
+            if not wanted.allow_duplicate:
+                read_back(replica, token, [key], (), None if secret else partial(_is_public_part, token, key))
             return key
 
         def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
@@ -260,8 +264,8 @@ class KeyWrapping(Service):
             padding that the sender added would then become part of the key, so that is checked first. `measured` is the
             new key with its size and check value, which SoftHSM does not list.
             """
-            # Which public key belongs to a wrapped key shows only afterwards, in `_check_label`.
-            check_name_is_free(self.connection, token, replica, wanted, object_class, lambda _: True)
+            # Which public key belongs to a wrapped key shows only afterwards, in `accept`.
+            self.use(LabelChecks).check_new(replica, token, wanted, object_class, lambda _: True)
             unwrapping = find_one(token, by, _SECRET_CLASSES, replica.name)
             algorithm = options.algorithm_to_unwrap(content, unwrapping)
             mechanism = options.mechanism(algorithm)
@@ -299,15 +303,10 @@ def _trial_unwrap(
         return token.uses.unwrap(by, wrapped, token_mechanism, template)
 
 
-def _check_label(replica: Replica, token: Token, key: Key) -> None:
-    """Delete a private key that was just unwrapped, and raise Conflict, if a part of another pair has its label."""
-    holders = [
-        holder
-        for holder in KeySearch.for_token(token).find_labels([key.identity.label])
-        if holder.identity != key.identity and not has_public_key(token, key, shown_public_key(token, holder))
-    ]
-    for failure in label_conflicts(future_keys([key.identity]), holders, replica.name):
-        raise reject_new_key(token, key, failure.problem, failure.why, failure.fix)
+def _is_public_part(token: Token, private: Key, other: Key) -> bool:
+    return other.identity.object_class not in _SECRET_CLASSES and has_public_key(
+        token, private, shown_public_key(token, other)
+    )
 
 
 def _is_only_unwrapper(token: Token, key: Key, wrapping: Key) -> bool:

@@ -13,7 +13,7 @@ from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
-from hsmctl.token.rules.key import CLASSES, KEY_TYPES, Key
+from hsmctl.token.rules.key import CLASS_NUMBERS, CLASSES, KEY_TYPES, Key, ObjectClass
 from hsmctl.token.rules.key_data import Template, Value
 
 if TYPE_CHECKING:
@@ -35,6 +35,8 @@ class ReportedSource:
             template: The wanted values, by PKCS#11 attribute name in lower case and without CKA_.
             most: How many keys the caller needs at most. It is ignored here, and all matches are returned.
         """
+        if template.get("class") == CLASS_NUMBERS[ObjectClass.CERTIFICATE]:  # cloudhsm-cli lists none
+            return ()
         try:
             key_filter = {name.replace("_", "-"): _filter_value(name, value) for name, value in template.items()}
         except UsageError:

@@ -29,7 +29,7 @@ from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.algorithms import default_hash, signature_input, signing_method
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Sign
-from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pairs, may_be_pair
+from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, group_of, group_pairs, may_be_pair, public_value
 
 
 def known_public_key(token: Token, key: Key) -> bytes:
@@ -118,12 +118,10 @@ def token_fingerprint(public_key: bytes) -> bytes:
 
 
 def with_pair_hint(token: Token, key: Key) -> Key:
-    """Return a certificate or private key with the fingerprint of its public key, if known. No key is used."""
-    public_key = b""
-    if key.identity.object_class is ObjectClass.CERTIFICATE:
-        public_key = shown_public_key(token, key)
-    elif key.identity.object_class is ObjectClass.PRIVATE:
-        public_key = known_public_key(token, key)
+    """Return a private key with the fingerprint of its public key, if that can be known without using it."""
+    if key.identity.object_class is not ObjectClass.PRIVATE or public_value(key):
+        return key
+    public_key = known_public_key(token, key)
     return replace(key, pair_hint=token_fingerprint(public_key)) if public_key else key
 
 
@@ -197,7 +195,7 @@ def _possible_halves(token: Token, key: Key) -> Iterator[Key]:
     These are the objects with its id or label, then the public keys that the listing pairs with it, and last the public
     keys of its type that are unpaired or paired only by a label, which proves nothing.
     """
-    yield from objects_with_same_name(token, key)
+    yield from _objects_with_same_name(token, key)
     search = KeySearch.for_token(token)
     search.find_related([key])
     yield from group_of(key, search.keys).public
@@ -235,7 +233,7 @@ def _find_by_signature(token: Token, private: Key, candidates: Iterable[bytes]) 
     return b""
 
 
-def objects_with_same_name(token: Token, key: Key) -> list[Key]:
+def _objects_with_same_name(token: Token, key: Key) -> list[Key]:
     """Return the public keys and certificates with the id or the label of a key."""
     names = {"id": key.identity.key_id, "label": key.identity.label}
     objects: list[Key] = []

@@ -1,8 +1,6 @@
-"""Locks temporary transport keys, so that no other hsmctl process on this machine deletes them as leftovers.
+"""Tells other hsmctl processes of this machine that a transport key is in use, or that a label is being created.
 
-Transport keys wrap other keys during a copy or an import; `TransportKeys` creates and deletes them. A *claim* is a lock
-on a file that is named after the keys' id. The kernel releases it when its process ends, so the keys of a crashed
-process are unclaimed.
+A *claim* is a lock on a file. The kernel releases it when its process ends, so a crashed process claims nothing.
 """
 
 from __future__ import annotations
@@ -18,12 +16,12 @@ from hsmctl.base.private_files import private_folder
 
 
 @contextmanager
-def claim(folder: Path, key_id: bytes) -> Iterator[bool]:
-    """Lock the keys with this id for the duration of the block; yield False if they are already claimed.
+def claim(folder: Path, name: str) -> Iterator[bool]:
+    """Lock this name for the duration of the block; yield False if it is already claimed.
 
     Raises Conflict if the lock file cannot be created.
     """
-    path = folder / f"transport-{key_id.hex()}.lock"
+    path = folder / f"{name}.lock"
     with ExitStack() as stack:
         try:
             private_folder(folder)

@@ -244,7 +244,7 @@ def _attach_certificates(key: Imported, certificates: list[bytes]) -> Imported:
     warning = ""
     if chain.unused:
         warning = f"left out {pluralize(len(chain.unused), 'certificate')} outside the key's chain"
-    # Also for RSA: without a public key object, exporting by the label would give the certificate.
+    # Also for RSA: other programs look for a public key object beside a certificate.
     public = import_public(load_public_key(key.public_key))
     path = tuple(loaded[certificate] for certificate in chain.path)
     return replace(key, public=public, certificates=path, warning=warning)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
-from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_pairs import may_share_label
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, Purpose, possible_uses
 from hsmctl.token.rules.transport_name import PREFIX
@@ -43,10 +43,12 @@ class RuleCheck:
     result_of: Callable[[Key], RuleCheckResult]
 
 
-def is_named_like_ca(key: Key) -> bool:
-    """Return whether a word of the key's label suggests a CA key."""
-    words = text(key.identity.label).lower().replace("_", "-").replace(".", "-").replace(" ", "-").split("-")
-    return bool({"ca", "root", "issuing", "authority"} & set(words))
+def ca_origin_check(ca_keys: Collection[Key]) -> RuleCheck:
+    """Return the check for KY-02."""
+    return RuleCheck(
+        classes=frozenset({ObjectClass.PRIVATE}),
+        result_of=lambda key: _check_ca_key_origin(key) if key in ca_keys else None,
+    )
 
 
 def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]]) -> RuleCheck:
@@ -91,8 +93,6 @@ def _check_not_extractable(key: Key) -> RuleCheckResult:
 
 
 def _check_ca_key_origin(key: Key) -> RuleCheckResult:
-    if not is_named_like_ca(key):
-        return None
     violations = [
         violation for name, violation in _ORIGIN_VIOLATIONS.items() if name not in key.attributes | key.unknown
     ]
@@ -216,7 +216,6 @@ def _doubt_if_unreported(key: Key, *names: str) -> Doubt | None:
 
 RULE_CHECKS: Mapping[str, RuleCheck] = {
     "KY-01": RuleCheck(classes=SECRET_CLASSES, result_of=_check_not_extractable),
-    "KY-02": RuleCheck(classes=frozenset({ObjectClass.PRIVATE}), result_of=_check_ca_key_origin),
     "KY-03": RuleCheck(classes=SECRET_CLASSES, result_of=_check_wrap_with_trusted),
     "KY-04": RuleCheck(classes=frozenset({ObjectClass.SECRET}), result_of=_check_trusted_not_extractable),
     "KY-05": RuleCheck(classes=_ANY_KEY, result_of=_check_strength),

@@ -22,8 +22,9 @@ from hsmctl.base.command import OptionAdvice
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
-from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, Material, MaterialKind, ObjectClass, text
+from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
+from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
 
@@ -146,40 +147,6 @@ class _QuorumInputs(Inputs):
     manage_quorum: str
 
 
-def key_inputs(key: Key) -> dict[str, str]:
-    """Return the key as text, for a step's inputs.
-
-    `id` and `label` are in hex. `material` is `kind:digest:vendor`, or empty for a key without a fingerprint; the
-    vendor is named only for check values, which vendors compute differently.
-    """
-    material = ""
-    if key.material:
-        material = f"{key.material.kind.value}:{key.material.digest.hex()}:{key.material.by}"
-    return {
-        "class": key.identity.object_class.value,
-        "id": key.identity.key_id.hex(),
-        "label": key.identity.label.hex(),
-        "material": material,
-    }
-
-
-def key_of_inputs(inputs: Mapping[str, str]) -> Key:
-    """Return the key that a step's inputs describe; it has no type and no attributes."""
-    identity = Identity(ObjectClass(inputs["class"]), bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
-    kind, _, rest = inputs["material"].partition(":")
-    digest, _, by = rest.partition(":")
-    material = None
-    if kind:
-        material = Material(MaterialKind(kind), bytes.fromhex(digest), by)
-    return Key(
-        identity=identity,
-        key_type="",
-        material=material,
-        search_value=bytes.fromhex(inputs.get("search_value", "")),
-        reference=inputs.get("reference", ""),
-    )
-
-
 def _search_inputs(key: Key) -> dict[str, str]:
     """Return what is known beside `key_inputs` to find a key again."""
     inputs = {"reference": key.reference, "search_value": key.search_value.hex()}
@@ -268,8 +235,10 @@ def attributes_of_half(half: Key, wanted: Mapping[str, bool | bytes]) -> dict[st
     """Return those of the `wanted` attributes that apply to `half`, the private or public key of a pair.
 
     Names and the flags in `of_both_halves` apply to both. The uses of a public key, such as verify, apply only to the
-    public key, and every other attribute only to the private key.
+    public key, and every other attribute only to the private key. A certificate gets only the names.
     """
+    if half.is_certificate:
+        return {name: value for name, value in wanted.items() if name in ("label", "id")}
     is_public = half.identity.object_class is ObjectClass.PUBLIC
     public_uses = POSSIBLE_USES[ObjectClass.PUBLIC]
     of_both_halves = ("label", "id", "modifiable", "copyable", "destroyable")

@@ -20,13 +20,14 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import NAME_TAKEN
-from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, key_inputs, kind_of
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, kind_of
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
+from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.mechanism import KEY_WRAPS, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica

@@ -49,6 +49,8 @@ class ImportOptions:
     """The values of --attr by name, such as `sign` or `public.verify`; None if there are none."""
     extractable: bool = False
     allow_duplicate: bool = False
+    is_label_of_key: bool = False
+    """Whether a certificate has the label of its key, because the operator gave none."""
     access: KeyAccess = OWNER_ONLY
     """The users and the quorum that the key gets on a cluster."""
 

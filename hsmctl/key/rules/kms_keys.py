@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict
-from hsmctl.key.rules.change_steps import key_inputs
 from hsmctl.token.rules.key import Key, is_kms_label, text
+from hsmctl.token.rules.key_record import key_inputs
 
 IMPORT_RECORD = "key-imported-into-kms"
 """The kind of the journal record that is written when a key is imported into KMS."""

@@ -17,7 +17,8 @@ from functools import partial
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import list_names
 from hsmctl.base.waiver import Waiver
-from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, label_check
+from hsmctl.key.rules.attribute_checks import RULE_CHECKS, RuleCheck, ca_origin_check, label_check
+from hsmctl.key.rules.ca_keys import find_ca_keys
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
 from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
 from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, users_of, with_reported_attributes
@@ -63,6 +64,8 @@ class KeyRecords:
     """The crypto user who sees the keys whose owner is unknown."""
     gap: Doubt | None = None
     """Which keys were not listed."""
+    lacks_certificates: bool = False
+    """Whether only cloudhsm-cli listed the keys, which shows no certificates."""
     scope: KeyScope | None = None
 
 
@@ -89,6 +92,8 @@ class RuleResult:
     """Which keys were not listed; if set, the rule cannot pass."""
     beyond: str = ""
     """Why the rule does not apply here."""
+    note: str = ""
+    """What the rule is about, but did not find or could not look for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,8 +136,11 @@ def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> Lin
     """
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]
+    ca_keys = find_ca_keys(keys)
     checks = {
-        rule: check for rule, check in _applicable_checks(keys, options, records).items() if rule in options.rules
+        rule: check
+        for rule, check in _applicable_checks(keys, ca_keys, options, records).items()
+        if rule in options.rules
     }
     outcomes = list(_run_checks(keys, checks, options))
     findings = _violations(keys, outcomes)
@@ -141,18 +149,40 @@ def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> Lin
     key_counts = {
         rule: sum(class_counts[object_class] for object_class in check.classes) for rule, check in checks.items()
     }
+    key_counts["KY-02"] = len(ca_keys)
+    notes = _nothing_to_judge(keys, ca_keys, records)
+    beyond = dict(records.beyond)
+    if not (ca_keys or records.gap):
+        beyond["KY-02"] = notes["KY-02"]
     rules = (
         RuleResult(
             rule=RULES[rule],
             keys=key_counts.get(rule, 0),
             gap=None if rule in records.beyond else records.gap,
-            beyond=records.beyond.get(rule, ""),
+            beyond=beyond.get(rule, ""),
+            note="" if rule in beyond else notes.get(rule, ""),
         )
         for rule in RULES
         if rule in options.rules
     )
     counted_rules = tuple(with_counts(result, findings, unjudged) for result in rules)
     return LintResult(findings=findings, unjudged=unjudged, rules=counted_rules, scope=records.scope)
+
+
+def _nothing_to_judge(keys: Sequence[Key], ca_keys: frozenset[Key], records: KeyRecords) -> dict[str, str]:
+    """Return a sentence for each rule that is about a kind of key of which none was recognized."""
+    notes = {}
+    if records.lacks_certificates:
+        notes["KY-02"] = "stored certificates were not read, so CA keys were recognized only by their labels"
+    elif not ca_keys:
+        notes["KY-02"] = "no CA key was recognized by its label or a stored CA certificate"
+    if notes:
+        notes["KY-09"] = notes["KY-02"]
+    for rule, attribute in (("KY-03", "extractable"), ("KY-04", "trusted")):
+        judged = (key for key in keys if key.identity.object_class in RULE_CHECKS[rule].classes)
+        if not any(attribute in key.attributes or attribute in key.unknown for key in judged):
+            notes[rule] = f"no key is {attribute}"
+    return notes
 
 
 def with_counts(result: RuleResult, findings: Sequence[Violation], unjudged: Sequence[Unjudged]) -> RuleResult:
@@ -164,17 +194,16 @@ def with_counts(result: RuleResult, findings: Sequence[Violation], unjudged: Seq
     )
 
 
-def _applicable_checks(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> dict[str, RuleCheck]:
-    """Return the check of each rule that applies to this token, by rule id.
-
-    `RULE_CHECKS` need only the key itself. The checks of age (KY-07), unique labels (KY-08) and sharing (KY-09) are
-    built here, because they also need the options, the records or the other keys.
-    """
+def _applicable_checks(
+    keys: Sequence[Key], ca_keys: frozenset[Key], options: LintOptions, records: KeyRecords
+) -> dict[str, RuleCheck]:
+    """Return the check of each rule that applies to this token, by rule id."""
     checks = {
         **RULE_CHECKS,
+        "KY-02": ca_origin_check(ca_keys),
         "KY-07": age_check(records.births, keys, options.periods, records.now, records.cluster_created),
         "KY-08": label_check(keys, partial(users_of, reports=records.reports, user=records.user)),
-        "KY-09": sharing_check(records.reports, options.few, options.guarded),
+        "KY-09": sharing_check(records.reports, options.few, options.guarded, ca_keys),
     }
     return {rule: check for rule, check in checks.items() if rule not in records.beyond}
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult, is_named_like_ca
+from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
@@ -68,7 +68,9 @@ def with_reported_attributes(key: Key, reports: Reports) -> Key:
     return replace(key, attributes=key.attributes | true_names, unknown=key.unknown - true_names - false_names)
 
 
-def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[str]) -> RuleCheck:
+def sharing_check(
+    reports: Reports | Doubt, share_limit: int, guarded: Sequence[str], ca_keys: Collection[Key]
+) -> RuleCheck:
     """Return the check for KY-09.
 
     Args:
@@ -93,8 +95,9 @@ def sharing_check(reports: Reports | Doubt, share_limit: int, guarded: Sequence[
                 is_overshared=True,
                 stops="the applications of that user can no longer use the key",
             )
-        if _needs_approval(key, guarded):
-            return _check_approvals(key, report)
+        # Being trusted is no reason, because a key with a quorum could not wrap through PKCS#11.
+        if key in ca_keys or any(fnmatchcase(text(key.identity.label), pattern) for pattern in guarded):
+            return _check_approvals(report, _quorum_step(key, is_ca=key in ca_keys))
         return None
 
     return RuleCheck(classes=SECRET_CLASSES, result_of=result_of)
@@ -104,35 +107,24 @@ def _unshare_command(key: ReportedKey) -> str:
     return Command("key unshare", key.reference, cluster=SAME_CLUSTER, options={"--with": Blank("USER")})
 
 
-def _check_approvals(key: Key, report: ReportedKey) -> RuleCheckResult:
+def _check_approvals(report: ReportedKey, fix: str) -> RuleCheckResult:
     """Check that the key needs more than one approval for its use, for changes, or for both."""
     if report.use_quorum is None or report.manage_quorum is None:
         return _NO_QUORUM_VALUES_DOUBT
     highest_quorum = max(report.use_quorum, report.manage_quorum)
     if highest_quorum >= _MIN_APPROVALS:
         return None
-    return Broken("can be used and changed without approvals", _quorum_step(key), stops=QUORUM_STOPS)
+    return Broken("can be used and changed without approvals", fix, stops=QUORUM_STOPS)
 
 
-def _quorum_step(key: Key) -> str:
+def _quorum_step(key: Key, *, is_ca: bool) -> str:
     """Advise a new key, because only a new key can get a quorum."""
     kind = key.key_type if key.key_type in ("AES", "EC", "RSA") else Blank("TYPE")
     options = {"--label": Blank("NEW"), "--share-with": Blank("USER"), "--use-quorum": str(_MIN_APPROVALS)}
-    if key.identity.object_class is ObjectClass.PRIVATE and is_named_like_ca(key):
+    if is_ca:
         options = {"--for": "ca", **options}
     generate = Command("key generate", kind, cluster=SAME_CLUSTER, options=options)
     return generate + ", to replace it; or waive the rule, if applications must use the key"
-
-
-def _needs_approval(key: Key, guarded: Sequence[str]) -> bool:
-    """Return whether the key is named like a CA key or matches `guarded`.
-
-    Being trusted is no reason, because a key with a quorum could not wrap through PKCS#11.
-    """
-    label = text(key.identity.label)
-    is_guarded = any(fnmatchcase(label, pattern) for pattern in guarded)
-    is_ca_key = key.identity.object_class in SECRET_CLASSES and is_named_like_ca(key)
-    return is_guarded or is_ca_key
 
 
 def reported_identity(key: ReportedKey) -> Identity | None:

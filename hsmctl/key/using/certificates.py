@@ -20,11 +20,9 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.key.finding.public_keys import (
     known_public_key,
-    objects_with_same_name,
     own_public_key,
     public_fingerprints,
     public_key_of,
-    shown_public_key,
     signer,
     token_fingerprint,
 )
@@ -40,13 +38,14 @@ from hsmctl.key.io.certificates import (
 from hsmctl.key.io.chains import chain_of, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import whole_key_of
 from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
@@ -203,7 +202,7 @@ class KeyCertificates(Service):
     def stored_certificates(
         self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE"
     ) -> list[Imported]:
-        """Return the certificates on the token that have the id, label or public key of `key`.
+        """Return the certificates on the token that belong to `key`.
 
         A certificate that cannot be parsed is left out. Raises UsageError if that leaves none.
 
@@ -211,7 +210,7 @@ class KeyCertificates(Service):
         """
         certificates = _certificates_of(token, key)
         if not certificates:
-            why = f"{replica.name} has no certificate with the key's id, label or public key"
+            why = f"{replica.name} has no certificate for this key"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
         parsed_certificates = []
         errors = []
@@ -346,16 +345,13 @@ def _private_fingerprints(token: Token) -> set[bytes]:
     return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
 
 
-def _certificates_of(token: Token, key: Key) -> list[Key]:
-    """Return the certificates with the id or label of a key, or else those with its public key."""
-    named = [
-        other for other in objects_with_same_name(token, key) if other.identity.object_class is ObjectClass.CERTIFICATE
-    ]
-    if named:
-        return named
-    fingerprints = public_fingerprints(pair_of(token, key))
-    certificates = token.objects.find({"class": 1})
-    return [other for other in certificates if token_fingerprint(shown_public_key(token, other)) in fingerprints]
+def _certificates_of(token: Token, key: Key) -> Sequence[Key]:
+    """Return the key's certificates; all are read only if none has its id or label."""
+    search = KeySearch.for_token(token)
+    if certificates := search.find_whole(key).certificates:
+        return certificates
+    search.find_each([{"class": 1}])
+    return whole_key_of(key, search.keys).certificates
 
 
 def _find_private_and_public(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:

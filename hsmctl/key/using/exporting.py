@@ -14,21 +14,21 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
 from hsmctl.connection import Service
-from hsmctl.key.finding.public_keys import known_public_key, public_key_of, shown_public_key
+from hsmctl.key.finding.public_keys import public_key_of
 from hsmctl.key.io.jwk import jwk_with_metadata
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key
 from hsmctl.key.using.certificates import renewal_warnings
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch, pair_of
+from hsmctl.token.key_search import pair_of
 from hsmctl.token.rules.key import Key, ObjectClass, text
-from hsmctl.token.rules.key_name import AmbiguousName, KeyName
+from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import USES
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import find_one
 
-_SEARCHED_CLASSES = (ObjectClass.PUBLIC, ObjectClass.CERTIFICATE, ObjectClass.PRIVATE, ObjectClass.SECRET)
+_SEARCHED_CLASSES = (ObjectClass.PUBLIC, ObjectClass.PRIVATE, ObjectClass.CERTIFICATE, ObjectClass.SECRET)
 
 
 class KeyExport(Service):
@@ -127,11 +127,6 @@ def _find_exportable(replica: Replica, token: Token, name: KeyName) -> Key:
         if "extractable" not in key.attributes:
             hint = "this one is not extractable: use it where it is"
         raise UsageError(f"cannot export {key.identity}", "secret keys can only be exported wrapped", hint)
-    if key.identity.object_class is ObjectClass.CERTIFICATE:  # it may be left from an earlier key of this name
-        for other in KeySearch.for_token(token).find_named([name]):
-            is_private = other.identity.object_class is ObjectClass.PRIVATE
-            if is_private and known_public_key(token, other) not in (b"", shown_public_key(token, key)):
-                raise AmbiguousName(name, [other, key])
     return key
 
 

@@ -29,7 +29,7 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.rsa_padding import SignatureForm, hash_size, signature_forms
 from hsmctl.token.token_opener import find_one
 
-_VERIFYING_CLASSES = (ObjectClass.PUBLIC, ObjectClass.SECRET, ObjectClass.PRIVATE)
+_VERIFYING_CLASSES = (ObjectClass.SECRET, ObjectClass.PUBLIC, ObjectClass.PRIVATE)
 _MAX_EDDSA_BYTES = 4_000_000
 """Maximum bytes for EdDSA, which needs all data in one request."""
 _CLOUDHSM_MAX_BYTES = {

@@ -16,9 +16,9 @@ from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import instant
-from hsmctl.key.rules.change_steps import key_of_inputs
 from hsmctl.kms.rules.key import EXPIRY_WARNING, KmsKey, KmsKeyState
 from hsmctl.kms.rules.store import FAILED, next_command
+from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 

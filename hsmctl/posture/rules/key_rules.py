@@ -62,6 +62,8 @@ def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[P
         yield unknown(result.gap.why, about=scope.only_missing_user if scope else "", fix=result.gap.fix)
     elif not (violations_by_kind or result.unjudged or waived):
         says = f"it applies to {pluralize(result.keys, 'key')}"
+        if result.note:
+            says = f"{pluralize(result.keys, 'key')} checked; {result.note}"
         yield kept(f"{says}. {scope.line}".removesuffix(".") if scope else says)
 
 

@@ -290,6 +290,7 @@ def _parse_key(raw: Mapping[str, Any], vendor: str) -> Key:
         (material.get("kind"), material.get("digest"), vendor),
         raw.get("pair_hint", ""),
         raw.get("search_value", ""),
+        raw.get("der", ""),
     )
     if "proof" not in raw:
         return key
@@ -305,6 +306,7 @@ def _build_key(
     material: tuple[str | None, str, str],
     pair_hint: str,
     search_value: str,
+    der: str,
 ) -> Key:
     """Build a key from the fields of a listing. They are grouped in tuples, which the cache can hash.
 
@@ -326,6 +328,7 @@ def _build_key(
         material=_material(material[0], *material[1:]) if material[0] else None,
         pair_hint=bytes.fromhex(pair_hint),
         search_value=bytes.fromhex(search_value),
+        der=bytes.fromhex(der),
     )
 
 

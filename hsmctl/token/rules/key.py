@@ -167,6 +167,8 @@ class Key:
     matches a private key with its public key. CloudHSM shows the point and the check value on both."""
     search_value: bytes = field(default=b"", compare=False)
     """The check value of a key without label and id, if its fingerprint is another value."""
+    der: bytes = field(default=b"", compare=False, repr=False)
+    """The value of a certificate, which a listing reads for its fingerprint anyway."""
     proof: Proof | None = None
     """The result of a challenge, in addition to the fingerprint, if keys were used."""
     owner: str = ""
@@ -180,6 +182,11 @@ class Key:
         if self.reference and not self.identity.label:
             return self.reference
         return str(self.identity)
+
+    @property
+    def is_certificate(self) -> bool:
+        """Whether the object is a certificate."""
+        return self.identity.object_class is ObjectClass.CERTIFICATE
 
     @property
     def has_unique_fingerprint(self) -> bool:

@@ -3,7 +3,8 @@
 A name is a label, `id:HEX`, `fingerprint:HEX`, a key-reference of cloudhsm-cli, or a PKCS#11 URI. It must mean one pair
 or one single key; if it matches unrelated keys, of whatever class, the command fails and lists them. Only then does the
 class that the command needs decide: a private key to sign, a public key to verify. The name of one half of a pair also
-stands for the other, if a command needs that.
+stands for the other, if a command needs that. So does an *alias*: the label of a certificate whose private key has
+none, as Java's keytool leaves it.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NotFound, UsageError
@@ -19,6 +21,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClas
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, distinct_keys, group_of
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
+from hsmctl.token.rules.whole_key import certificates_left, whole_keys
 
 _MOST_SHOWN = 5
 """Maximum number of matches in an error message."""
@@ -78,6 +81,12 @@ class KeyName:
         return self.text.startswith(SCHEME) and self.uri.object_class is not None
 
     @property
+    def may_be_alias(self) -> bool:
+        """Whether the name asks for nothing but a label."""
+        uri = self.uri
+        return bool(uri.label) and uri.key_id is None and uri.object_class is None and not uri.fingerprint
+
+    @property
     def template(self) -> Mapping[str, bytes | int]:
         """The attributes to search the token for. Empty values are left out, because tokens differ on them."""
         values = {"label": self.uri.label, "id": self.uri.key_id}
@@ -102,6 +111,17 @@ class KeyName:
         )
         is_match = all(expected is None or expected == actual for expected, actual in pairs)
         return is_match and self.uri.fits_fingerprint(key.material)
+
+
+class KeyPart(Enum):
+    """The part of a key that a change needs. Of several parts with the same name, it gets the private key."""
+
+    NAMED = auto()
+    """The object that has the name itself; for an alias, the certificate."""
+    HALF = auto()
+    """The same, but for an alias the private key."""
+    PRIVATE = auto()
+    """The private key, for the name of its public key too."""
 
 
 class NoSuchKey(NotFound):
@@ -158,6 +178,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         raise Conflict(
             f"{name.text} is ambiguous", why, Command("key rename", name.text, Blank("NEW"), cluster=SAME_CLUSTER)
         )
+    matches += aliased_keys(name, keys)
     matched_keys = [key for key in matches if key.identity.object_class in HALVES]
     candidates = [key for key in matches if key.identity.object_class not in HALVES]
     # A command that wants a certificate above all, and finds one, does not depend on the keys of that name.
@@ -172,11 +193,36 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         raise NoSuchKey(
             f"cannot use {name.text}", f"it is a {actual_classes}", f"name a {' or a '.join(classes)}", name=name
         )
+    if len(usable) > 1 and classes and usable[0].is_certificate:  # a cluster shows those of all users
+        usable = [key for key in certificates_left(matched_keys, keys) if key in usable] or usable
     if len(usable) > 1:
         raise AmbiguousName(name, usable)
     if name.referenced and name.fits(usable[0]):
         return replace(usable[0], reference=name.reference)
     return usable[0]
+
+
+def choose_part(name: KeyName, keys: Sequence[Key], part: KeyPart) -> Key:
+    """Return the object that a change acts on. A URI with a type means exactly the object that it names."""
+    name = replace(name, accepts_twin=False)  # a step finds its key again by name and fingerprint
+    matches = [key for key in keys if name.fits(key)]
+    if aliased_keys(name, keys):
+        is_literal = part is KeyPart.NAMED
+    else:
+        is_literal = name.uri.object_class is not None or len(matches) == 1
+    if not is_literal:
+        return choose(name, keys, (ObjectClass.SECRET, ObjectClass.PRIVATE))
+    key = choose(name, matches)
+    if part is KeyPart.PRIVATE and not name.names_one_half:
+        return group_of(key, keys).key if key.identity.object_class is ObjectClass.PUBLIC else key
+    return key
+
+
+def aliased_keys(name: KeyName, keys: Sequence[Key]) -> list[Key]:
+    """Return the private keys that have this name as their alias."""
+    if not (name.may_be_alias and any(key.is_certificate and name.fits(key) for key in keys)):
+        return []
+    return [whole.key for whole in whole_keys(keys) if any(map(name.fits, whole.aliases))]
 
 
 def _only_group(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass]) -> KeyGroup:

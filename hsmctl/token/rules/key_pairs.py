@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from hsmctl.token.rules.key import KEY_TYPES, Key, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES
+from hsmctl.token.rules.stored_certificate import certified_fingerprint
 
 HALF_IN_LABEL = re.compile(rb"private|public|(?<![a-z])(priv|pub)(?![a-z])")
 """Matches the words by which a label in lower case names its half, as in `tls:private` or `tls-pub`."""
@@ -119,9 +120,9 @@ def may_be_pair(private: Key, public: Key) -> bool:
     """Return whether nothing in the listing shows that the two belong to different pairs."""
     if (private.key_type, private.curve) != (public.key_type, public.curve):
         return False
-    for value_of in (_public_value, check_value):
-        if (private_value := value_of(private)) and (public_value := value_of(public)):
-            return private_value == public_value
+    for value_of in (public_value, check_value):
+        if (private_value := value_of(private)) and (value_of_public := value_of(public)):
+            return private_value == value_of_public
     return True
 
 
@@ -136,11 +137,11 @@ def distinct_keys(objects: Iterable[Key]) -> list[KeyGroup]:
             groups += map(KeyGroup, (group.key, *group.public))
         else:
             groups.append(group)
-    paired_values = {_public_value(public) for group in groups for public in group.public} - {b""}
+    paired_values = {public_value(public) for group in groups for public in group.public} - {b""}
     return [
         group
         for group in groups
-        if group.key.identity.object_class is not ObjectClass.PUBLIC or _public_value(group.key) not in paired_values
+        if group.key.identity.object_class is not ObjectClass.PUBLIC or public_value(group.key) not in paired_values
     ]
 
 
@@ -148,7 +149,7 @@ def may_share_label(new: Key, holder: Key) -> bool:
     """Return whether `new` may get the label that `holder` has. This is the rule for every label that is given.
 
     Of two keys, only the halves of one pair may: their values must agree or, if the token shows none, their ids. A
-    certificate is meant to have the label of its pair, and may unless its `pair_hint` shows another public key. A key
+    certificate is meant to have the label of its pair, and may unless it certifies another public key. A key
     that does not exist yet has no `key_type`, and belongs to nothing.
     """
     by_class = {key.identity.object_class: key for key in (new, holder)}
@@ -161,7 +162,8 @@ def may_share_label(new: Key, holder: Key) -> bool:
         return is_linked and may_be_pair(private, public)
     if certificate := by_class.pop(ObjectClass.CERTIFICATE, None):
         (other,) = by_class.values()
-        if certificate.pair_hint and _public_value(other) not in (b"", certificate.pair_hint):
+        certified = certified_fingerprint(certificate)
+        if certified and public_value(other) not in (b"", certified):
             return False
         return certificate is new or (bool(new.key_type) and ObjectClass.SECRET not in by_class)
     return not by_class.keys() <= HALVES.keys()
@@ -169,7 +171,7 @@ def may_share_label(new: Key, holder: Key) -> bool:
 
 def _evidence(private: Key, public: Key) -> JoinedBy | None:
     """Return the kind of value that both halves show, which confirms the pair; None if there is none."""
-    if _public_value(private) and _public_value(public):
+    if public_value(private) and public_value(public):
         return JoinedBy.PUBLIC_VALUE
     return JoinedBy.CHECK_VALUE if check_value(private) and check_value(public) else None
 
@@ -183,7 +185,7 @@ def _by_link(keys: Mapping[int, Key], link: Callable[[Key], Hashable]) -> dict[H
     return groups
 
 
-def _public_value(key: Key) -> bytes:
+def public_value(key: Key) -> bytes:
     """Return the digest of a key's public value; empty if the listing does not show it."""
     if key.material and key.material.kind is not MaterialKind.CHECK_VALUE:
         return key.material.digest
@@ -219,7 +221,7 @@ _LINKS: tuple[tuple[JoinedBy, Callable[[Key], Hashable]], ...] = (
     (JoinedBy.ID, lambda key: key.identity.key_id),
     (JoinedBy.LABEL, lambda key: key.identity.label),
     (JoinedBy.LABEL, _label_stem),
-    (JoinedBy.PUBLIC_VALUE, _public_value),
+    (JoinedBy.PUBLIC_VALUE, public_value),
     (JoinedBy.CHECK_VALUE, check_value),
 )
 """The functions that return what two halves may share, in the order in which they are tried. Names come first, because

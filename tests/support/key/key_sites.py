@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import secrets
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 CONFIRMED_VERBS = ("delete", "disable", "enable", "set", "rename", "rotate", "share", "unshare")
+TOOLS = ("keytool", "pkcs11-tool", "cloudhsm-cli")
 USES = {
     "aes": {"secret": ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap")},
     "rsa": {"private": ("sign", "decrypt"), "public": ("verify", "encrypt")},
@@ -44,6 +46,27 @@ class Site:
         assert ran.code in codes, f"key {line} {options}\n{ran.out}{ran.err}"
         return ran
 
+    def plant_as(self, maker: str, kind: str, label: str, *, certified: bool = True) -> str:
+        """Make a pair as one of `TOOLS` leaves it, and return the name that its user would type.
+
+        keytool gives the private key only an id, and keeps the public key in the certificate. The others give no id.
+        """
+        name = label
+        if maker == "keytool":
+            key_id = secrets.token_bytes(4)
+            _, public = self.plant(kind, "", key_id=key_id)
+            name = f"id:{key_id.hex()}"
+        else:
+            self.plant(kind, label, f"{label}-pub" if maker == "cloudhsm-cli" else label, b"")
+        if not certified:
+            return name
+        file = f"{secrets.token_hex(4)}.crt"
+        self.key(f"selfsign {name} --subject CN={label} --out {file}")
+        self.key(f"cert import {file} --key {name} --label {label}")
+        if maker == "keytool":
+            self.key(f"delete {public}")
+        return label
+
     def rows(self, on: str = "") -> list[dict]:
         return json.loads(self.key("list -o json", on=on).out)["data"]["keys"]
 
@@ -58,7 +81,7 @@ class TokenSite(Site):
     def run(self, line: str):
         return self.world.run(*shlex.split(line))
 
-    def plant(self, kind: str, label: str, public_label: str | None = None) -> list[str]:
+    def plant(self, kind: str, label: str, public_label: str | None = None, key_id: bytes | None = None) -> list[str]:
         self._count += 1
         token = self.world.real["alpha"]
         attributes = {half: dict.fromkeys(uses, True) for half, uses in USES[kind].items()}
@@ -67,7 +90,7 @@ class TokenSite(Site):
             kind=KeyKind(kind),
             size=size,
             label=b"new",
-            key_id=bytes([self._count]),
+            key_id=bytes([self._count]) if key_id is None else key_id,
             extractable=True,
             attributes=attributes,
         )
@@ -95,7 +118,7 @@ class ClusterSite(Site):
         )
         return json.loads(ended.stdout)["data"]
 
-    def plant(self, kind: str, label: str, public_label: str | None = None) -> list[str]:
+    def plant(self, kind: str, label: str, public_label: str | None = None, key_id: bytes | None = None) -> list[str]:
         uses = {half: " ".join(f"{use}=true" for use in names) for half, names in USES[kind].items()}
         if kind == "aes":
             options = f"--key-length-bytes 32 --label {shlex.quote(label)} --attributes {uses['secret']}"
@@ -103,6 +126,8 @@ class ClusterSite(Site):
         options = "--curve secp256r1" if kind == "ec" else "--modulus-size-bits 2048 --public-exponent 65537"
         for half, text in (("private", label), ("public", label if public_label is None else public_label)):
             options += f" --{half}-label {shlex.quote(text)} --{half}-attributes {uses[half]}"
+            if key_id:
+                options += f" id=0x{key_id.hex()}"
         pair = self.application(f"key generate-asymmetric-pair {kind} {options}")
         return [pair[half]["key-reference"] for half in ("private_key", "public_key")]
 

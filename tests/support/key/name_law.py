@@ -83,6 +83,21 @@ def check_shape(site: Site, shape: str, verbs: Sequence[str] = EVERY_VERB) -> No
     run_verbs(site, verbs, names, bystanders, {kind: f"'{label}'" for kind, label in labels.items() if label})
 
 
+def check_tool(site: Site, maker: str, verbs: Sequence[str] = EVERY_VERB, *, certified: bool) -> None:
+    """Run the verbs on keys as another tool leaves them. The name that signs must also be the one that is disabled."""
+    bystanders = site.rows()
+    names = {
+        kind: site.plant_as(maker, kind, f"{kind}-{secrets.token_hex(3)}", certified=certified)
+        for kind in ("rsa", "ec")
+    }
+    (names["aes"],) = site.plant("aes", f"aes-{secrets.token_hex(3)}")
+    run_verbs(site, verbs, names, bystanders)
+    assert "BEGIN PUBLIC KEY" in site.key(f"export {names['ec']}").out
+    site.key(f"sign {names['ec']} message")
+    site.key(f"disable {names['ec']} --pair")
+    site.key(f"sign {names['ec']} message", (ExitCode.CONFLICT, ExitCode.DEVICE))
+
+
 def run_verbs(
     site: Site,
     verbs: Sequence[str],

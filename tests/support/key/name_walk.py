@@ -9,7 +9,7 @@ from random import Random
 
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
-from support.key.key_sites import Site
+from support.key.key_sites import TOOLS, Site
 from support.key.name_law import OAEP
 
 from hsmctl.base.errors import ExitCode
@@ -33,26 +33,39 @@ def walk(site: Site, seed: int, steps: int) -> Counter[str]:
     overrides = bool(seed % 2)
     _write_files()
     successes = Counter[str]()
-    rows = {site.name: [], "beta": []}
+    for index, maker in enumerate(TOOLS):
+        labels.append(f"walk{seed}-{maker}")
+        site.plant_as(maker, random.choice(("rsa", "ec")), labels[-1], certified=bool((seed + index + 1) % 3))
+    rows = {site.name: _rows(site, site.name, seed), "beta": []}
     for _ in range(steps):
         place = random.choice((site.name, site.name, "beta"))
         line = _next_line(random, labels, rows[place])
         verb = line.split()[0]
         if overrides and verb != "delete" and random.random() < 0.3:
             line += " --allow-duplicate"
-        code = site.key(line, DONE_OR_REFUSED, place).code
+        ran = site.key(line, (*DONE_OR_REFUSED, ExitCode.USAGE), place)
+        code = ran.code
+        assert code != ExitCode.USAGE or "no label for the new key to take" in ran.err
         logging.getLogger(__name__).warning("%s: key %s: exit %d", place, line, code)
         successes[verb] += code == ExitCode.OK
         if verb == "copy":
             (place,) = rows.keys() - {place}
         before = rows[place]
-        rows[place] = [row for row in site.rows(place) if row["label"].startswith(f"walk{seed}-")]
+        rows[place] = _rows(site, place, seed)
         changed = {row["label"] for row in (*before, *rows[place]) if (row in before) != (row in rows[place])}
         assert code == ExitCode.OK or not changed
         for label in sorted(changed):
             named = [row for row in rows[place] if row["label"] == label]
             successes.update(_use(site, place, label, named, may_be_ambiguous=overrides))
     return successes
+
+
+def _rows(site: Site, place: str, seed: int) -> list[dict]:
+    """Return the objects of this walk; a private key without a label gets its alias."""
+    rows = site.rows(place)
+    aliases = {row["key_id"]: row["label"] for row in rows if row["object_class"] == "certificate" and row["key_id"]}
+    named = ({**row, "label": row["label"] or aliases.get(row["key_id"], "")} for row in rows)
+    return [row for row in named if row["label"].startswith(f"walk{seed}-")]
 
 
 def _next_line(random: Random, labels: list[str], rows: list[dict]) -> str:
