@@ -278,7 +278,7 @@ class HsmRepairs(Service):
         """Release the repair's hold if no key has a problem, and return what is left to say."""
         if trouble := _key_trouble(situation, report):
             return {_UNRESOLVED: trouble}
-        results = {"check": report.summary}
+        results = {"check": report.summary if report.problems else str(report.verdict)}
         if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
             self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
             results["hold"] = "released"
