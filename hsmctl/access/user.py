@@ -17,6 +17,7 @@ from functools import partial
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.partial_passwords import PartialPasswords
 from hsmctl.access.password_change import PasswordChanges, log_out_advice, setting_uses
 from hsmctl.access.password_proofs import SETTING_ACTIONS, PasswordProofs, check_proved, with_proof
 from hsmctl.access.user_inputs import CoverageInputs, CreationInputs, DeletionInputs, RoleInputs, UserInputs
@@ -140,8 +141,13 @@ class UserAccounts(AdminPlans):
             runners,
             starting=self._read_admin_password_first,
             risk=_deletion_risk,
-            check_result=_check_result,
+            check_result=self._check_result,
         )
+
+    def _check_result(self, plan: Plan, results: StepResults) -> None:
+        _check_deleted(plan, results)
+        self.use(PartialPasswords).note(plan, results)
+        check_proved(UserInputs.of(plan.steps[-1].inputs).name, results)
 
     def _read_admin_password_first(self, plan: Plan) -> Plan:
         """Read the admin's password before a plan starts that can save a password, and return the plan.
@@ -566,11 +572,6 @@ def _missed_change_error(name: str, state: str) -> Partial:
     return Partial(
         f"user {name}", f"the change is not on every HSM: {state}", Command("user repair", name, cluster=SAME_CLUSTER)
     )
-
-
-def _check_result(plan: Plan, results: StepResults) -> None:
-    _check_deleted(plan, results)
-    check_proved(UserInputs.of(plan.steps[-1].inputs).name, results)
 
 
 def _check_deleted(plan: Plan, results: StepResults) -> None:

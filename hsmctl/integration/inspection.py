@@ -14,7 +14,7 @@ from functools import cached_property, partial
 
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.connection import Connection
 from hsmctl.integration.host_steps import handshake_findings
 from hsmctl.integration.io.certificates import chain_finding, read_certificates
@@ -142,7 +142,9 @@ class IntegrationInspection:
         user, _, password = self._stored_pin.reveal().rstrip("\r\n").partition(":")
         if self.access.login is None and (user != self.one.crypto_user or not password):
             return Denied(self.one.path("pin"), f"it does not have the form {self.one.crypto_user}:PASSWORD")
-        login = self.access.login or Login(user, Secret(password))
+        host_password = Secret(password)
+        host_password.source = Source(SourceKind.FILE, (f"{self.one.host}:{self.one.path('pin')}",))
+        login = self.access.login or Login(user, host_password)
         # Oracle's master keys are known only by a label prefix, which PKCS#11 cannot search for, so all are listed.
         names = None if self.one.product is Product.ORACLE else tuple(map(name_of, self.one.keys))
         service_keys = ServiceKeys(self.connection, self.access.replicas, login, names)

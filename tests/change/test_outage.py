@@ -213,3 +213,35 @@ def test_disabling_mfa_is_no_repair_and_needs_the_degraded_hsm(world):
     degrade_an_hsm(world)
     lose_an_hsm(world)
     assert run(world, f"user mfa remove b {END}").code == ExitCode.CONFLICT
+
+
+OLD_PASSWORD = "may still have the old password of ann"
+
+
+@pytest.mark.parametrize(
+    "cure", [f"user change-password ann {END}", f"user delete ann {END}", "sync dismiss ann --reason replaced"]
+)
+def test_status_remembers_a_password_that_has_missed_an_hsm(world, cure):
+    miss_an_hsm(world, f"user change-password ann {END}")
+    happen(world, "sync check --via host")
+    happen(world, f"user create bob --role admin {SINK}")
+    status = run(world, "status").out
+    assert OLD_PASSWORD in status
+    assert "hsmctl user change-password ann" in status
+    happen(world, cure)
+    assert OLD_PASSWORD not in run(world, "status").out
+
+
+def test_a_missed_password_is_forgotten_with_the_degraded_hsm(world):
+    degrade_an_hsm(world)
+    miss_an_hsm(world, f"user change-password ann {END}")
+    assert OLD_PASSWORD in run(world, "status").out
+    scenes._change_cluster(world, hsms=world.plane.held[CLUSTER].active_hsms)
+    assert OLD_PASSWORD not in run(world, "status").out
+
+
+@pytest.mark.parametrize("verb", ["unlock", "delete"])
+def test_a_change_that_sets_no_new_password_leaves_no_doubt_about_it(world, verb):
+    scenes._user("ann", failures=5)(world)
+    miss_an_hsm(world, f"user {verb} ann {END}")
+    assert OLD_PASSWORD not in run(world, "status").out

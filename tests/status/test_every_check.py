@@ -15,6 +15,7 @@ from support.answers.situations import (
     outdate_client,
     replace_client_ca,
 )
+from support.cluster.plan_world import STORE
 from support.command_run import hsmctl
 from support.healthy.shapes import PASSWORD
 from support.world_faults import healthy
@@ -130,3 +131,12 @@ def test_a_password_that_is_not_stored_is_asked_for():
     world = healthy()
     hsmctl(world, "status", "--all", context=world.context)
     assert world.consoles.cluster.attempts == ["crypto_user"]
+
+
+@pytest.mark.parametrize("output", ["table", "nagios", "json"])
+def test_the_answer_leads_to_the_comparison_of_a_key_store_with_its_cluster(tmp_path, output):
+    world = world_after(tmp_path)
+    world.estate.stores = (STORE, replace(STORE, store_id="cks-2", cluster_id="cluster-another0000"))
+    answer = world.run("status", "--all", "-o", output).out
+    assert "hsmctl kms key list cks-1 --compare" in answer
+    assert "cks-2" not in answer

@@ -23,6 +23,7 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.observation import RECENT, Memory, Method, Observation, Sighting, StoredFinding, Topic
+from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 
 _RETENTION = timedelta(days=30)
 """How long the newest observation of a scope is kept if it has no keys or certificates, and no problem needs it."""
@@ -67,13 +68,15 @@ class OpenProblem:
 def open_problems(observations: Sequence[Observation], cluster: Cluster, now: datetime) -> tuple[OpenProblem, ...]:
     """Return the problems that the observations leave open, with their standing for the cluster's present HSMs.
 
-    A failed connection test is dropped once its HSM has left the cluster.
+    A failed connection test is dropped once its HSM has left the cluster, and so is a password that it had missed.
     """
     if cluster.state is ClusterState.DELETED:
         return ()
     hsm_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.state is not HsmState.DELETED}
     problems = []
     for problem in unclosed_problems(observations):
+        if problem.finding.cause == PARTIAL_PASSWORD and hsm_ids.isdisjoint(problem.finding.hsms):
+            continue
         needs_its_hsm = problem.finding.subject.topic is Topic.PROBE
         if not needs_its_hsm or hsm_ids.issuperset(problem.finding.hsms):
             problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))

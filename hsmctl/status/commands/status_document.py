@@ -15,8 +15,9 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TypeVar
 
+from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.evidence import Ok
+from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.suggestions import with_runnable_commands
 from hsmctl.state.rules.certificate_list import ListedCertificate
@@ -189,6 +190,9 @@ def status_document(results: Sequence[RegionStatus], *, host: bool, every_check:
     causes = Counter(finding.severity for finding in findings if finding.follows_from is None)
     if unread:
         severities.append(StatusSeverity.UNKNOWN)
+    not_asked = _skipped_checks_note([status for _, status in statuses], host=host, every_check=every_check)
+    if every_check:
+        not_asked = join_text(". ", (not_asked, _backing_keys_note(statuses)))
     return StatusShown(
         severity=min(severities, key=lambda severity: severity.rank, default=StatusSeverity.OK),
         says=_summary_sentence(causes, len(statuses), [region.place for region in unread], errors),
@@ -196,7 +200,7 @@ def status_document(results: Sequence[RegionStatus], *, host: bool, every_check:
         counts=counts,
         clusters=tuple(_with_region_commands(region, _cluster_row(region, status)) for region, status in statuses),
         unread=unread,
-        not_asked=_skipped_checks_note([status for _, status in statuses], host=host, every_check=every_check) or None,
+        not_asked=not_asked or None,
         unfinished=tuple(unfinished),
     )
 
@@ -220,6 +224,22 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
     only_counted = "keys" if host else "keys and users"
     last_sentence = f"Skipped {skipped}, and only counted {only_counted} (add --all)"
     return ". ".join((*_stopped_host_notes(statuses), last_sentence))
+
+
+def _backing_keys_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:
+    """Say how to find a KMS key whose backing key no HSM has. That needs an admin, as whom no check logs in."""
+    comparisons = [
+        _with_region_commands(
+            region, Command("kms key list", store.store_id, cluster=None, options={"--compare": True})
+        )
+        for region, status in statuses
+        if status.facts
+        for store in value_or(status.facts.stores, ())
+        if store.cluster_id == status.cluster.cluster_id
+    ]
+    if not comparisons:
+        return ""
+    return "Did not check that each KMS key has its backing key (run " + join_text("; ", comparisons) + ")"
 
 
 def _evidence_of(statuses: Sequence[ClusterStatus]) -> Iterator[ClusterEvidence]:

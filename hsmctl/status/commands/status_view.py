@@ -338,7 +338,7 @@ def _monitoring_line(shown: StatusShown) -> str:
     if details:
         line += ": " + "; ".join(details)
     if shown.not_asked:
-        line += f". {shown.not_asked}"
+        line += ". " + shown.not_asked
     return line
 
 

@@ -31,10 +31,12 @@ from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.observation import Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
+from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
 from hsmctl.status.rules.lost_key_findings import judge_lost_keys
+from hsmctl.status.rules.password_findings import partial_password_problem
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -382,6 +384,9 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     for problem in facts.open_problems:
         stored = problem.finding
         if stored.subject.topic in (Topic.ADDRESSES, Topic.AVAILABILITY, Topic.PROBE) or _is_about_check(problem):
+            continue
+        if stored.cause == PARTIAL_PASSWORD:
+            yield partial_password_problem(problem, facts.cluster.cluster_id)
             continue
         if is_lost_key(stored):
             continue
