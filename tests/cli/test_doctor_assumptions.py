@@ -110,7 +110,7 @@ def test_whether_an_admin_lists_every_key_is_tested_and_fails_nothing(world, tmp
     ran = hsmctl(world, "doctor", "-o", "json", "--out", str(out), context=context, folder=tmp_path / "state")
     assert ran.code == ExitCode.OK
     assert results(ran)["admin-keys"][0] == level
-    assert "Covers 1 of 2 keys. The other one, a certificate or a key of payments," in results(ran)["cli-keys"][1]
+    assert "Covers 1 of 2 keys. 1 key of payments was" in results(ran)["cli-keys"][1]
     assert "payments" not in out.read_text()
 
 

@@ -48,7 +48,7 @@ def test_a_password_that_cannot_be_read_costs_only_that_user_even_if_it_is_the_f
     ran = hsmctl(world, "key", "inventory", "-o", "csv", context=context)
     assert ran.code == ExitCode.PARTIAL
     assert owners(ran) == [("cards", "payments"), ("invoices", "billing"), ("tls", "billing")]
-    assert "The other one, a certificate or a key of crypto_user, was not listed" in ran.err
+    assert "1 key of crypto_user was not listed (certificates may count as keys)" in ran.err
 
 
 def test_the_fix_for_the_key_of_another_user_names_that_user(world, tmp_path):
@@ -78,7 +78,7 @@ def test_an_attribute_in_which_hsms_differ_is_not_taken_for_false(world, tmp_pat
 def test_a_rule_is_unknown_unless_counts_show_that_unlisted_users_have_no_keys(world, tmp_path, verb):
     ran = run(world, tmp_path, f"{verb} --rule KY-01", "billing")
     assert ran.code == ExitCode.PARTIAL
-    assert "Covers 3 of 4 keys. The other one, a certificate or a key of payments, was not listed" in " ".join(
+    assert "Covers 3 of 4 keys. 1 key of payments was not listed (certificates may count as keys)" in " ".join(
         ran.out.split()
     )
     hold_keys(world, OWN, SHARED, SAME_LABEL)
@@ -99,7 +99,7 @@ def test_what_if_needs_every_user_only_if_a_login_was_asked_for(world, tmp_path)
         return next(finding for finding in loss["findings"] if finding["topic"] == "keys")
 
     assert keys_finding("")["level"] == "ok"
-    assert "of payments, was compared by count" in keys_finding("")["says"]
+    assert "of payments was compared by count" in keys_finding("")["says"]
     assert keys_finding("--via login")["level"] == "unknown"
 
 

@@ -60,7 +60,7 @@ def test_a_failed_login_leaves_the_rest_of_the_list_and_a_password_that_is_not_s
     assert (failed.code, not_stored.code) == (ExitCode.PARTIAL, ExitCode.OK)
     for ran in (failed, not_stored):
         assert ran.out.split() == ["invoices", "ledger", "tls"]
-        assert "The other one, a certificate or a key of payments, was not listed" in ran.err
+        assert "1 key of payments was not listed (certificates may count as keys)" in ran.err
 
 
 def test_two_owners_of_one_name_keep_their_own_references(world, tmp_path):
@@ -95,7 +95,9 @@ def test_a_chosen_user_is_listed_alone(world, tmp_path):
 def test_the_plain_list_keeps_its_rows_and_says_whose_it_leaves_out_without_a_further_login(world, tmp_path):
     ran = run(world, tmp_path, "key list -o name", *BOTH)
     assert ran.out.split() == ["invoices", "tls"]
-    assert "Covers 2 of 4 keys. The 2 others, certificates or keys of billing or payments, were not listed." in ran.err
+    assert (
+        "Covers 2 of 4 keys. 2 keys of billing or payments were not listed (certificates may count as keys)." in ran.err
+    )
     assert "hsmctl key list --all-users" in ran.err
     assert not world.consoles.cluster.attempts
 

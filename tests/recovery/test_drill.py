@@ -137,7 +137,7 @@ def test_a_manifest_is_signed_without_the_keys_of_a_user_whose_password_is_refus
         context=replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments", "wrong")})
     )
     assert ran.code == 6
-    assert "Covers 5 of 6 keys. The other one, a certificate or a key of payments, was not listed." in ran.out
+    assert "Covers 5 of 6 keys. 1 key of payments was not listed (certificates may count as keys)." in ran.out
 
 
 def test_a_manifest_of_an_earlier_version_is_compared_for_its_one_user(tmp_path):
@@ -152,7 +152,7 @@ def test_a_manifest_of_an_earlier_version_is_compared_for_its_one_user(tmp_path)
     context = replace(lab_context(), passwords={"payments": stored_password(tmp_path, "payments")})
     ran = world.drill("--manifest", tmp_path / "old.json", context=context)
     assert ran.code == 0
-    assert "The other one, a certificate or a key of payments, was compared by count only." in ran.out
+    assert "1 key of payments was compared by count only (certificates may count as keys)." in ran.out
     assert world.backup.attempts == ["crypto_user"]
 
 

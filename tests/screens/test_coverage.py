@@ -55,8 +55,8 @@ async def test_what_agrees_is_reported_with_its_scope() -> None:
         await stage.press("s")
         await stage.sees("NOT CHECKED")
         await stage.press("c")
-        await stage.sees_line("✓ PASSED", "No differences found in 2 of 5 keys")
-        await stage.sees("of payments, were", 'cluster-coverage is "full"')
+        await stage.sees_line("✓ PASSED", "No differences found in the 2 listed keys")
+        await stage.sees("of payments were", 'cluster-coverage is "full"')
         await stage.sees_line("? 3 keys", "of payments, not listed")
         await stage.sees_line(f"✓ {HSMS[0]}", "1a", " 5 ")
         assert "key-1" not in stage.text

@@ -49,7 +49,7 @@ def test_each_key_is_listed_once_with_its_owner(world, tmp_path):
 def test_a_user_without_a_stored_password_is_named_and_not_asked_for(world, tmp_path):
     scope = listed(world, context_with_passwords(tmp_path, "billing", crypto_users=("payments",))).scope
     assert not scope.complete
-    assert scope.line == "Covers 3 of 4 keys. The other one, a certificate or a key of payments, was not listed."
+    assert scope.line == "Covers 3 of 4 keys. 1 key of payments was not listed (certificates may count as keys)."
     assert "payments" in scope.fix
 
 
@@ -163,5 +163,5 @@ def test_the_owner_completes_a_public_key_that_another_user_listed_without_owner
 def test_a_sentence_names_only_some_of_many_users():
     others = [UnlistedUser(user=f"app{number}", reason=UnlistedReason.NO_PASSWORD, why="") for number in range(9)]
     assert KeyScope.of(380, ["ops"], others, 412).uncovered_sentence("compared by count") == (
-        "The 32 others, certificates or keys of app0, app1, app2, app3 or 5 more users, were compared by count."
+        "32 keys of app0, app1, app2, app3 or 5 more users were compared by count (certificates may count as keys)."
     )

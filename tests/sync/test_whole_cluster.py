@@ -84,7 +84,7 @@ def test_a_stored_password_is_enough_to_find_a_key_of_another_user(world):
 def test_a_check_says_whose_keys_it_leaves_out(world):
     ran = world.run("sync check", world.context())
     assert ran.code == 0
-    assert "in 2 of 3 keys, on 3 HSMs. The keys of payments were only counted." in ran.out
+    assert "in the 2 listed keys, on 3 HSMs. The keys of payments were only counted." in ran.out
     assert "config set passwords.payments" in ran.err
     assert "of payments" in world.run("sync history -o json", world.context()).out
     assert "all 3 keys of 2 crypto users" in world.run("sync check", world.context("payments")).out

@@ -64,7 +64,7 @@ def duration_note(since: datetime | None, now: datetime) -> str:
     """Return how long a problem has lasted, to append to its sentence; nothing in its first minute."""
     if since is None or now - since < timedelta(minutes=1):
         return ""
-    return f" (for {age(now, since)})"
+    return f" (began {age(now, since)} ago)"
 
 
 def all_notes(

@@ -149,6 +149,13 @@ class KeyScope:
             return f"{self.listed_keys:,} of {pluralize(self.listed_keys + self.unseen_keys, 'key')}"
         return pluralize(self.listed_keys, "key") + owners
 
+    @property
+    def compared_keys(self) -> str:
+        """Name the keys in which no difference was found. "In 9 of 10 keys" would suggest one in the tenth."""
+        if self.unseen_keys and not self.complete:
+            return f"the {pluralize(self.listed_keys, 'listed key')}"
+        return self.keys
+
     def uncovered_sentence(self, fate: str = "not listed") -> str:
         """Return a sentence about the keys that are left out; empty if there are none.
 
@@ -161,10 +168,9 @@ class KeyScope:
         if self.complete:
             return ""
         owners = _join_names(self.unlisted_users, "or") or "other crypto users"
-        if self.unseen_keys == 1:
-            return f"The other one, a certificate or a key of {owners}, was {fate}."
         if self.unseen_keys:
-            return f"The {self.unseen_keys:,} others, certificates or keys of {owners}, were {fate}."
+            verb = "was" if self.unseen_keys == 1 else "were"
+            return f"{pluralize(self.unseen_keys, 'key')} of {owners} {verb} {fate} (certificates may count as keys)."
         if self.unlisted is None:
             return f"Any keys of other crypto users were {fate}."
         if any(other.reason is UnlistedReason.PARTLY_LISTED for other in self.unlisted):

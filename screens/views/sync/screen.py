@@ -407,7 +407,7 @@ class SyncScreen(ClusterOrTokenScreen):
             except HsmctlError as error:
                 self.warn(error_text(error))
             else:
-                self.notify(f"Wrote {name}: {pluralize(written.keys, 'differing key')}, names redacted", markup=False)
+                self.notify(f"Wrote {name}: {written.says}, names redacted", markup=False)
 
     def on_resize(self) -> None:
         """Fit the list to the new size."""

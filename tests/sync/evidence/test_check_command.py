@@ -248,10 +248,10 @@ def problems(made: World) -> list[str]:
 
 def test_a_missing_key_is_one_problem_and_certain_after_15_minutes() -> None:
     made, probably = lost_key(), f"Key key-0 is missing, probably on {HSMS[1]}"
-    assert check(made).out.startswith(f"× lab: {probably} (for 30 min)")
+    assert check(made).out.startswith(f"× lab: {probably} (began 30 min ago)")
     assert problems(made) == [probably]
     made.clock.sleep(16 * 60)
-    assert check(made).out.startswith(f"× lab: Key key-0 is missing on {HSMS[1]} (for 46 min)")
+    assert check(made).out.startswith(f"× lab: Key key-0 is missing on {HSMS[1]} (began 46 min ago)")
     made.consoles.cluster.keys, made.estate.keys = keys(5), {}
     assert (check(made, "--via", "host").code, len(problems(made))) == (ExitCode.OK, 1)
     assert (check(made).code, problems(made)) == (ExitCode.OK, [])

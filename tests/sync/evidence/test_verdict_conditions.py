@@ -57,7 +57,7 @@ def test_counts_that_can_miss_a_gap_are_not_called_equal():
 
 
 def test_a_user_is_not_said_to_have_no_keys_while_aws_counts_more_than_were_listed():
-    assert judge(BOB_UNLISTED).not_checked == "The 3 others, certificates or keys of bob, were compared by count."
+    assert judge(BOB_UNLISTED).not_checked == "3 keys of bob were compared by count (certificates may count as keys)."
 
 
 def compared(evidence, kind, vanished=()):

@@ -132,7 +132,7 @@ def test_requiring_proof_or_scope_makes_agreement_partial() -> None:
     half = proved()
     half.tokens.hidden = 3
     told = hsmctl(half, "sync", "check")
-    assert told.out.startswith("✓ No differences found in 5 of 8 keys")
+    assert told.out.startswith("✓ No differences found in the 5 listed keys")
     assert told.err == "warning: 3 objects not visible to crypto_user and not checked\n"
     document = hsmctl(half, "sync", "check", "-o", "json").document
     assert document["warnings"] == ["3 objects not visible to crypto_user and not checked"]

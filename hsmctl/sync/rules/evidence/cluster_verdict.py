@@ -144,7 +144,7 @@ class CoverageReport:
             return "The cluster is out of service, as planned"
         hsms = pluralize(len(evidence.active), "HSM")
         if scope := evidence.key_scope:
-            return f"No differences found in {scope.keys}, on {hsms}"
+            return f"No differences found in {scope.compared_keys}, on {hsms}"
         if evidence.users is not None:
             return f"No differences found in {pluralize(len(evidence.users), 'user')} on {hsms}"
         if self.findings or self.gap_limit:

@@ -240,7 +240,7 @@ class Report:
         scope = self._cluster_scope
         match self.verdict:
             case SyncVerdict.NO_DIFFERENCE_SEEN if scope and len(self.readings) > 1:
-                return f"No differences found in {scope.keys}, on {self._replica_count_text}"
+                return f"No differences found in {scope.compared_keys}, on {self._replica_count_text}"
             case SyncVerdict.NO_DIFFERENCE_SEEN if scope and not self.readings[0].replica.name.startswith("hsm-"):
                 return f"Read {scope.keys} from {self.readings[0].replica.name}, which shows its HSMs as one token"
             case SyncVerdict.NO_DIFFERENCE_SEEN if len(self.readings) == 1:
