@@ -123,6 +123,13 @@ def test_a_harmless_release_has_no_warning(region, values) -> None:
     assert "warning" not in region.plan(RELEASE)
 
 
+@pytest.mark.parametrize(("source_region", "warns"), [("", True), ("eu-west-1", False)])
+def test_a_release_warns_if_aws_no_longer_lists_the_cluster(region, source_region, warns) -> None:
+    region.change_source(never_expires=True, source_region=source_region)
+    del region.plane.held[CLUSTER]
+    assert ("may expire at once" in region.plan(RELEASE)) is warns
+
+
 def test_the_last_backup_of_a_cluster_does_not_expire(region) -> None:
     region.plane.backup_list = (region.source,)
     assert "warning" not in region.plan(RELEASE)

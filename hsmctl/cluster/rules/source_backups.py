@@ -49,17 +49,14 @@ class SourceBackups:
             yield f"{cluster.cluster_id} was restored from {backup.backup_id}, and has no backup of its own yet"
 
     def expiry(self, backup: Backup, days: int | None = None) -> datetime | None:
-        """Return when the retention policy deletes a backup that is not retained; None if it does not.
-
-        AWS keeps a cluster's last backup, and copies from other regions (user guide, manage-backup-retention).
+        """Return when the retention policy deletes a backup that is not retained; None if never, or unknown.
 
         Args:
             days: A retention in place of the cluster's.
         """
         retentions = {cluster.cluster_id: cluster.backup_retention_days for cluster in self.clusters}
         days = days or retentions.get(backup.cluster_id)
-        newest = newest_ready(self.backups, backup.cluster_id)
-        if backup.state is not BackupState.READY or backup == newest or not (days and backup.created):
+        if not (self._can_expire(backup) and days and backup.created):
             return None
         return backup.created + timedelta(days=days)
 
@@ -70,11 +67,20 @@ class SourceBackups:
             yield from self.refusals(backup)
 
     def expiry_warnings(self, backup: Backup, now: datetime) -> Iterator[str]:
-        """Warn if the retention policy deletes the backup within a week."""
+        """Warn if the retention policy deletes the backup within a week, or may do so."""
         expiry = self.expiry(backup)
-        if expiry is None or expiry - now > timedelta(days=7):
+        is_listed = any(cluster.cluster_id == backup.cluster_id for cluster in self.clusters)
+        if self._can_expire(backup) and not (is_listed or backup.source_region):
+            says = f"{backup.backup_id} may expire at once: the retention of {backup.cluster_id} cannot be read"
+        elif expiry is None or expiry - now > timedelta(days=7):
             return
-        says = f"{backup.backup_id} expires on {expiry:%Y-%m-%d}"
-        if expiry <= now:
+        elif expiry > now:
+            says = f"{backup.backup_id} expires on {expiry:%Y-%m-%d}"
+        else:
             says = f"the retention of {backup.backup_id} expired on {expiry:%Y-%m-%d}, so AWS will delete it"
         yield f"{says}; to keep it: " + Command("backup retain", backup.backup_id, cluster=None)
+
+    def _can_expire(self, backup: Backup) -> bool:
+        """AWS keeps a cluster's last backup, and copies from other regions (user guide, manage-backup-retention)."""
+        newest = newest_ready(self.backups, backup.cluster_id) if backup.cluster_id else None
+        return backup.state is BackupState.READY and newest is not None and newest.backup_id != backup.backup_id
