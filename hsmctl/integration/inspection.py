@@ -67,7 +67,8 @@ class IntegrationInspection:
         # A foreign file is at one of the integration's paths, but hsmctl did not write it.
         foreign_paths = foreign_files(integration, self._expected_parts, integration, self._files_and_broken_links)
         file_findings = [*self._check_pin(), *([foreign_finding(integration, foreign_paths)] if foreign_paths else [])]
-        file_findings += _run_check("configuration", self._check_edits)
+        edits = LocalEdits(integration, integration, integration, self._files)
+        file_findings += _run_check("configuration", edits.override_findings)
         file_findings += host_checks.file_findings(integration, self._expected_parts, self._files)
         file_findings += host_checks.rights_findings(integration, self._expected_parts, self._files)
         yield from file_findings
@@ -181,12 +182,6 @@ class IntegrationInspection:
             yield bad(
                 "PIN", f"the HSM does not accept the PIN in {integration.path('pin')}; a restart can lock the user", fix
             )
-
-    def _check_edits(self) -> Iterator[Finding]:
-        """Report an edit for which the next renewal would be refused."""
-        finding = LocalEdits(self.one, self.one, self.one, self._files).finding()
-        if finding.level is not FindingLevel.OK:
-            yield finding
 
     def _check_file_access(self, library_files: Sequence[str]) -> Iterator[Finding]:
         """Check that the service's user can read the library's files and the integration's files meant for it.

@@ -123,14 +123,15 @@ def test_added_lines_stay_in_their_place_until_the_removal(world, product, path,
     assert "marker;" not in str(world.journal.written)
 
 
-def test_a_site_of_an_earlier_release_keeps_its_lines_and_gains_the_include(web) -> None:
-    edit(web, SITE, "    return", "location /a {\ndeny all;\n}\n    return")
+@pytest.mark.parametrize(("kept", "problems"), [("return 204;", []), ("", ["next start", "configuration"])])
+def test_a_site_of_an_earlier_release_keeps_its_lines_and_gains_the_include(web, kept, problems) -> None:
+    edit(web, SITE, "return 204;", "location /a {\ndeny all;\n}\n" + kept)
     expected = web.host.files[SITE]
     edit(web, SITE, f"    include {WEB}/local*.conf;\n", "")
     record = json.loads(web.host.files[f"{WEB}/integration.json"].content)
     del record["includes_local"]
     web.host.files[f"{WEB}/integration.json"] = HostFile(json.dumps(record))
-    assert web.problems() == {}
+    assert list(web.problems()) == problems
     assert "reload nginx" in web.do(RENEW).err
     assert web.host.files[SITE] == expected
 
@@ -153,12 +154,38 @@ def test_a_changed_line_of_the_site_is_not_overwritten(world, product, path, old
     world.do(f"{INSTALL} {product}")
     original = world.host.files[path]
     edit(world, path, old, new)
-    assert "cannot keep line" in world.problems()["configuration"]
-    assert f"of {path}" in world.do(f"{RENEW} --dry-run", 5).out
+    edited = world.host.files[path]
+    assert "own lines were replaced" in world.problems()["configuration"]
+    assert f"of {path}, and does not restore" in world.do(RENEW).err
+    assert world.host.files[path] == edited
     (changed,) = set(world.host.files[path].content.splitlines()) - set(original.content.splitlines())
     edit(world, path, changed, "")
     world.do(RENEW)
     assert world.host.files[path] == original
+
+
+@pytest.mark.parametrize(
+    ("path", "old", "new", "options"),
+    [
+        (SITE, "443 ssl", "443 ssl http2", "--listen 8443"),
+        (SITE, "return 204", "root /srv", "--upstream app:80"),
+        (TLS, "ssl_certificate_key ", "ssl_certificate_key  ", "--key tls --generate ec"),
+    ],
+)
+def test_a_changed_line_blocks_only_an_update_in_its_place(web, path, old, new, options) -> None:
+    edit(web, path, old, new)
+    assert "cannot keep line" in web.do(f"{RENEW} {options} --dry-run", 5).out
+    web.do(f"{RENEW} --server-name b.test")
+    assert new in web.host.files[path].content
+    assert "server_name b.test;" in web.host.files[SITE].content
+
+
+def test_a_rollback_keeps_a_changed_line(web) -> None:
+    edit(web, TLS, "TLSv1.2 ", "")
+    edited = web.host.files[TLS]
+    web.host.refuses = "nginx -t"
+    web.do(f"{RENEW} --key tls --generate ec", 5)
+    assert web.host.files[TLS] == edited
 
 
 @pytest.mark.parametrize(
@@ -206,10 +233,10 @@ def test_a_line_added_during_an_interruption_stays(web, connections, refuses, co
 
 
 def test_a_line_changed_during_an_interruption_stays(web) -> None:
-    resume = interrupt(web, "integration apply web", 2)
-    edit(web, TLS, "TLSv1.2 ", "")
+    resume = interrupt(web, "integration apply web --listen 8443", 2)
+    edit(web, SITE, "443 ssl", "443 ssl http2")
     assert "would be lost" in web.do(resume, 5).err
-    assert "TLSv1.2" not in web.host.files[TLS].content
+    assert "http2" in web.host.files[SITE].content
 
 
 def test_a_renewal_keeps_days_subject_and_ca_certificate(web) -> None:

@@ -7,7 +7,7 @@ word, because the rest can be a secret.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from difflib import SequenceMatcher
 
@@ -22,6 +22,8 @@ from hsmctl.integration.rules.web_servers import site_path
 
 NO_EDIT_LOST = ("no edit of the site is lost", "an edit of the site would be lost")
 """The two texts of a plan's precondition: what must hold, and the problem if it does not."""
+_START = -1
+"""The place before the first line."""
 _VARIABLE = re.compile(r"""^[ \t]*(?:export +)?(\w+)=("(?:\\.|[^"\\])*"|'[^']*'|.*)""", re.MULTILINE)
 
 
@@ -34,6 +36,8 @@ class LocalEdit:
     """Those lines, by their number in the file."""
     merged: FilePart | None
     """The new part with those lines; None if they cannot stay."""
+    overrides_site: bool
+    """Whether they are directives of a site that stays, and lines of hsmctl's are missing there."""
 
     def __str__(self) -> str:
         names = []
@@ -59,19 +63,24 @@ class LocalEdits:
 
     def finding(self) -> Finding:
         """Return a bad finding if the site would lose a line, which may be what restricts access to it."""
-        if edit := next(filter(self._changes_site, self._edits()), None):
-            return bad(
-                "configuration",
-                f"hsmctl cannot keep {edit}, because its own lines there were changed",
-                f"on {self.integration.host}, undo that change or delete the edited lines; "
-                "for where to put them, see hsmctl help integrations",
-            )
-        return ok("configuration", "added lines are kept")
+        for edit in self._edits():
+            if edit.overrides_site and edit.merged is None:
+                message = f"hsmctl cannot keep {edit}, because it must update a line that was changed there"
+                return bad("configuration", message, self._undo_fix)
+        return ok("configuration", "edited lines are kept")
+
+    def override_findings(self) -> Iterator[Finding]:
+        """Report the changed lines of the site, which a repair does not restore."""
+        for edit in self._edits():
+            if edit.overrides_site:
+                yield bad("configuration", f"hsmctl's own lines were replaced: see {edit}", self._undo_fix)
 
     def warnings(self) -> Iterator[str]:
-        """Name the other edits that are lost."""
+        """Name the changed lines of the site that stay, and the other edits that are lost."""
         for edit in self._edits():
-            if edit.merged is None and not self._changes_site(edit):
+            if edit.overrides_site and edit.merged:
+                yield f"this keeps {edit}, and does not restore hsmctl's own lines there"
+            elif not (edit.overrides_site or edit.merged):
                 yield f"this deletes {edit}, which hsmctl did not write"
         for part in own_parts(self.before, self.host_files):
             text = self.host_files.get(part.path, HostFile()).content
@@ -90,6 +99,13 @@ class LocalEdits:
                 edited_parts.append(edit.merged or self._with_content(part, text))
         return edited_parts
 
+    @property
+    def _undo_fix(self) -> str:
+        return (
+            f"on {self.integration.host}, undo that change or delete the edited lines; "
+            "for where to put them, see hsmctl help integrations"
+        )
+
     def _edits(self) -> Iterator[LocalEdit]:
         old_parts = {part.path: part for part in own_parts(self.before, self.host_files)}
         new_parts = {part.path: part for part in own_parts(self.after, self.host_files)}
@@ -101,18 +117,17 @@ class LocalEdits:
                 parts[path].content.splitlines(keepends=True) for parts in (old_parts, new_parts) if path in parts
             ]
             installed = self._installed_lines(part)
-            matches = (_find_in_order(version, installed) for version in versions)
-            own_lines = max(matches, key=len)
-            if not own_lines:
-                known = {line.strip() for version in versions for line in version}
-                added = {number: line for number, line in installed.items() if line.strip() not in known}
-            else:
-                added = {number: line for number, line in installed.items() if number not in own_lines}
-            merged = None
-            if own_lines and path in new_parts and self._is_trusted(old_parts.get(path, part)):
-                merged = self._with_content(part, _replace_own_lines(installed, own_lines, versions[-1]))
-            if lines := {number: line for number, line in added.items() if line.strip()}:
-                yield LocalEdit(path, lines, merged)
+            lines = _foreign_lines(versions, installed)
+            if not lines:
+                continue
+            is_intact = any(_find_in_order(version, installed) for version in versions)
+            has_directives = not all(line.lstrip().startswith("#") for line in lines.values())
+            overrides_site = not is_intact and has_directives and self.after is not None and self._is_site(path)
+            content = None
+            if (is_intact or overrides_site) and path in new_parts and self._is_trusted(old_parts.get(path, part)):
+                content = _merge(versions, installed)
+            merged = None if content is None else self._with_content(part, content)
+            yield LocalEdit(path, lines, merged, overrides_site)
 
     def _installed_lines(self, part: FilePart) -> dict[int, str]:
         return numbered_lines(self.integration.name, part, self.host_files[part.path].content)
@@ -135,12 +150,6 @@ class LocalEdits:
         integration = self.integration
         return path in (integration.path("tls.conf"), site_path(integration), main_file(integration))
 
-    def _changes_site(self, edit: LocalEdit) -> bool:
-        """Return whether a site that stays would lose more than comments."""
-        if self.after is None or edit.merged or not self._is_site(edit.path):
-            return False
-        return not all(line.lstrip().startswith("#") for line in edit.lines.values())
-
 
 def _is_editable(part: FilePart) -> bool:
     if isinstance(part, OwnFile):
@@ -155,20 +164,54 @@ def _find_in_order(wanted: Sequence[str], installed: Mapping[int, str]) -> list[
     return numbers if all(numbers) else []
 
 
-def _replace_own_lines(installed: Mapping[int, str], own_numbers: Sequence[int], new_lines: Sequence[str]) -> str:
-    """Return the installed text with hsmctl's lines changed to the new ones.
+def _find_remaining(wanted: Sequence[str], installed: Mapping[int, str]) -> list[int]:
+    """Return the number of each wanted line; 0 for one that is missing."""
+    numbers = [0] * len(wanted)
+    for start, position, size in _compare(wanted, installed.values()).get_matching_blocks():
+        numbers[start : start + size] = list(installed)[position : position + size]
+    return numbers
+
+
+def _compare(old: Iterable[str], new: Iterable[str]) -> SequenceMatcher[str]:
+    return SequenceMatcher(None, [line.strip() for line in old], [line.strip() for line in new], autojunk=False)
+
+
+def _foreign_lines(versions: Sequence[Sequence[str]], installed: Mapping[int, str]) -> dict[int, str]:
+    """Return the lines that hsmctl did not write, without empty ones."""
+    own_numbers = max((_find_in_order(version, installed) for version in versions), key=len)
+    if not own_numbers:
+        known = {line.strip() for version in versions for line in version}
+        own_numbers = [number for number, line in installed.items() if line.strip() in known]
+    return {number: line for number, line in installed.items() if number not in own_numbers and line.strip()}
+
+
+def _merge(versions: Sequence[Sequence[str]], installed: Mapping[int, str]) -> str | None:
+    """Return the installed text, updated to the last version; None if somebody has changed a line that this affects."""
+    common = set(versions[0]) & set(versions[-1])
+    for version in sorted(versions, key=len, reverse=True):  # the shorter one may be contained in the longer
+        numbers = _find_in_order(version, installed) or _find_remaining(version, installed)
+        if all(number or line in common for number, line in zip(numbers, version, strict=True)):
+            return _replace_own_lines(installed, numbers, version, versions[-1])
+    return None
+
+
+def _replace_own_lines(
+    installed: Mapping[int, str], own_numbers: Sequence[int], old_lines: Sequence[str], new_lines: Sequence[str]
+) -> str | None:
+    """Return the installed text with hsmctl's lines changed to the new ones; None if their place is gone.
 
     A new line goes directly after hsmctl's previous one, and so not into a section that somebody has added.
     """
-    texts = {0: "", **installed}
-    numbers = [0, *own_numbers]
-    old = [installed[number].strip() for number in own_numbers]
-    new = [line.strip() for line in new_lines]
-    for change, old_start, old_end, new_start, new_end in SequenceMatcher(None, old, new).get_opcodes():
+    texts = {_START: "", **installed}
+    numbers = [_START, *own_numbers]
+    for change, old_start, old_end, new_start, new_end in _compare(old_lines, new_lines).get_opcodes():
         if change != "equal":
             replaced = own_numbers[old_start:old_end]
+            place = replaced or [numbers[old_start]]
+            if not all(place):
+                return None
             texts.update(dict.fromkeys(replaced, ""))
-            texts[replaced[0] if replaced else numbers[old_start]] += "".join(new_lines[new_start:new_end])
+            texts[place[0]] += "".join(new_lines[new_start:new_end])
     return "".join(texts.values())
 
 
