@@ -182,7 +182,8 @@ class HsmRepairs(Service):
         cluster = faulty.situation.cluster
         zone = faulty.hsm.zone
         if faulty.was_bought_in_vain:
-            add = Command("hsm add", cluster=cluster.cluster_id)
+            reason = f"replacing {faulty.hsm.hsm_id}" if faulty.has_failed else ""
+            add = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone, "--allow-degraded": reason})
             fix = support_advice(cluster.cluster_id) + "; or add one yourself, and repeat the repair: " + add
             raise Conflict("a repair buys only one HSM", "one was ordered for this fault already", fix)
         check_may_add(cluster, [zone])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.model.walk import ACTIONS, SITUATIONS, judge_walks
+from support.model.walk import ACTIONS, REPAIR_SITUATIONS, SITUATIONS, drawn_with_repairs, judge_walks
 
 SEEDS = (6601, 6602, 6604, 6607, 6612, 6620, 6624, 6659, 6660, 6668, 6694)
 """Between them they take every kind of step, and reach each situation twice. Other weights need other seeds."""
@@ -15,3 +15,8 @@ def test_no_walk_breaks_a_promise():
 
 def test_all_monitors_of_a_team_agree_after_every_step():
     assert judge_walks([7])["two machines showed a problem"]
+
+
+def test_no_repair_breaks_a_promise():
+    situations = judge_walks((2, 34), monitors_every=40, draw=drawn_with_repairs)
+    assert [name for name in REPAIR_SITUATIONS if not situations[name]] == []

@@ -6,7 +6,7 @@ A failure shows the shortest walk. `-s` prints how often each situation was reac
 from __future__ import annotations
 
 import pytest
-from support.model.walk import ACTIONS, SITUATIONS, judge_walks
+from support.model.walk import ACTIONS, REPAIR_SITUATIONS, SITUATIONS, drawn_with_repairs, judge_walks
 
 pytestmark = pytest.mark.slow
 
@@ -23,3 +23,9 @@ def test_no_long_run_breaks_a_promise(scale, seed):
 def test_all_monitors_agree_after_every_step(scale, seed):
     situations = judge_walks(range(seed, seed + max(4, round(20 * scale))))
     assert situations["two machines showed a problem"]
+
+
+def test_no_repair_breaks_a_promise(scale, seed):
+    walks = max(60, round(300 * scale))
+    situations = judge_walks(range(seed, seed + walks), monitors_every=40, draw=drawn_with_repairs)
+    assert [name for name in REPAIR_SITUATIONS if not situations[name]] == []

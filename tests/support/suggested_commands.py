@@ -177,6 +177,8 @@ def _syntax_fault(command):
                 parameter.type.convert(value, parameter, line.context)
     except click.ClickException as error:
         return error.format_message()
+    if line.values.get("allow_last_copy", "REASON") != "REASON" and not command.repeats:
+        return "only the operator gives a reason for losing a last copy"
     if any(re.fullmatch(r"\$?'.*'", word) and len(word) > 2 for word in command.words):
         return "a word was quoted before it was given to Command"
     names = {command.cluster}

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from support.model import events
 from support.model.cloud import Mishaps
-from support.model.judge import SETTLED, Change
+from support.model.judge import SETTLED, Change, wrong_items
 from support.model.timeline import MINUTE
 from support.model.true_cluster import OWNERS, USERS, is_key
 from support.sample_cluster import ZONES, aes
@@ -49,6 +50,32 @@ def remove_hsm_that_was_cut_off(scene):
 def replace_hsm(scene):
     keep_ip = scene.chance.choice(("", "--keep-ip"))
     _remove(scene, f"hsm replace {keep_ip} --allow-degraded x", [scene.hsm()])
+
+
+def repair_hsm(scene):
+    """Mostly one that has failed or lacks a key. A cluster that is in order first gets such a fault."""
+    cluster = scene.cluster
+    if len(cluster.reached) == len(cluster.hsms) and not wrong_items(cluster):
+        scene.chance.choice((events.lose_key, events.break_hsm))(scene)
+    scene.judge.follow_truth()
+    scene.cloud.timeline.sleep(scene.chance.choice((0, 12, 12, 40)) * MINUTE)
+    scene.judge.follow_truth()
+    states = scene.cloud.states(cluster.cluster_id)
+    faulty_ids = [
+        hsm_id
+        for hsm_id, hsm in cluster.hsms.items()
+        if hsm.is_dead
+        or states[hsm_id] is HsmState.DEGRADED
+        or any(label not in hsm.keys and cluster.copies(label) for label in cluster.owners)
+    ]
+    hsm_id = scene.chance.choice([*faulty_ids * 5, scene.hsm()])
+    line = f"hsm replace {hsm_id} --repair --cluster {cluster.name} {scene.chance.choice(('', '--wait-for-copy 0s'))}"
+    change = Change(scene.machine, line, scene.cloud.timeline.now)
+    at_stake = scene.judge.knowable_last_copies(change, cluster, hsm_id)
+    scene.walk.situations["a repair met a last copy"] += bool(at_stake)
+    bought_before = len(scene.cloud.purchases)
+    run_change(scene, line, _mishaps(scene))
+    assert len(scene.cloud.purchases) <= bought_before + 1, f"a repair buys several HSMs: {line}"
 
 
 def scale(scene, size=None):

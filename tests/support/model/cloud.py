@@ -58,6 +58,8 @@ class Cloud(FakePlane):
         """The step that asked for each accepted purchase."""
         self.before_deletion = None
         """Called with the cluster and the HSM whenever hsmctl asks for a deletion."""
+        self.after_record = lambda kind, fields: None
+        """Called whenever hsmctl has written a record to a journal."""
         self.backup_list = ()
         self._number = 0
         self._deletions = Counter()

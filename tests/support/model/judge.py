@@ -246,7 +246,8 @@ class Judge:
         if HsmState.CREATE_IN_PROGRESS in self._cloud.states(cluster.cluster_id).values():
             self._violations.append(f"an HSM was removed while another was being created: {hsm_id}")
         is_unequal = hsm_id in cluster.hsms and len(set(self._settled_counts(cluster).values())) > 1
-        if is_unequal and "--allow-unequal" not in change.line:
+        self._situations["a repair deleted an HSM"] += "--repair" in change.line
+        if is_unequal and not {"--allow-unequal", "--repair"} & set(change.line.split()):
             self._violations.append(f"an HSM was removed despite unequal counts: {hsm_id}")
         last_copies = self.knowable_last_copies(change, cluster, hsm_id)
         if "--allow-last-copy" in change.line:

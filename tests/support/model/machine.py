@@ -126,6 +126,7 @@ class _WatchedJournal:
             self._cloud.open_operations.discard(fields["operation"])
         if kind == "step-started":
             self._cloud.running_step = (fields["operation"], fields["number"])
+        self._cloud.after_record(kind, fields)
         self._cloud.call()
 
     def __getattr__(self, name):

@@ -67,6 +67,8 @@ class TrueCluster:
             hsm_id: TrueHsm(dict(keys), dict(users), counts=[(LONG_AGO, (len(keys), len(users)))]) for hsm_id in hsm_ids
         }
         self.former_hsms = {}
+        self.backed_up_hsm = None
+        """The HSM from which new ones are filled, if a test decides that."""
         self.owners = {label: copy.owner for label, copy in keys.items()}
         """Of every key that ever existed, apart from the short-lived ones of applications."""
         self.key_makers = OWNERS
@@ -95,14 +97,14 @@ class TrueCluster:
         """The HSMs that the client host is connected to."""
         return [hsm_id for hsm_id, hsm in self.hsms.items() if not hsm.is_dead and not hsm.is_cut_off]
 
-    def add_unlisted_owner(self):
+    def add_unlisted_owner(self, owner=UNLISTED_OWNER):
         """It has always been there, with two keys."""
-        self.key_makers = (*OWNERS, UNLISTED_OWNER)
-        keys = {f"kek-{handle}": KeyCopy(handle, UNLISTED_OWNER) for handle in islice(self._handles, 2)}
-        self.owners |= dict.fromkeys(keys, UNLISTED_OWNER)
+        self.key_makers = (*OWNERS, owner)
+        keys = {f"kek-{handle}": KeyCopy(handle, owner) for handle in islice(self._handles, 2)}
+        self.owners |= dict.fromkeys(keys, owner)
         for hsm in self.hsms.values():
             hsm.keys |= keys
-            hsm.users[UNLISTED_OWNER] = CRYPTO_USER
+            hsm.users[owner] = CRYPTO_USER
             hsm.counts = [(LONG_AGO, (len(hsm.keys), len(hsm.users)))]
 
     def copies(self, name, among=None):
@@ -133,7 +135,7 @@ class TrueCluster:
     def join(self, hsm_id):
         """AWS restores a new HSM from the backup of a member that nobody can choose, or of the last one."""
         members = [hsm for hsm in self.hsms.values() if not hsm.is_dead] or list(self.hsms.values())
-        source = self._chance.choice(members or list(self.former_hsms.values())[-1:])
+        source = self.backed_up_hsm or self._chance.choice(members or list(self.former_hsms.values())[-1:])
         self.hsms[hsm_id] = TrueHsm(dict(source.keys), dict(source.users))
         self.record(hsm_id, "CN_RESTORE_END")
 

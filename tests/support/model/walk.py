@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -21,15 +21,30 @@ from support.model.judge import Judge, arguably_lost, wrong_items
 from support.model.machine import KILLED, Machine
 from support.model.monitors import read_all_monitors, read_status
 from support.model.timeline import HOUR, MINUTE, MachineClock
-from support.model.true_cluster import OWNERS, USERS
+from support.model.true_cluster import OWNERS, UNLISTED_OWNER, USERS
 from support.state.team_world import MemoryBucket
 
 from hsmctl.aws import account
 from hsmctl.base import fanout
+from hsmctl.host.rules.user import KMS_USER
 
 STEPS = 40
 _WEIGHTS = events.WEIGHTS | looks.WEIGHTS | changes.WEIGHTS
 ACTIONS = {action.__name__: action for action in _WEIGHTS}
+_REPAIR_WEIGHTS = {action: weight / 5 for action, weight in (events.WEIGHTS | looks.WEIGHTS).items()} | {
+    events.lose_key: 4,
+    events.break_hsm: 2,
+    events.create_sole_key_soon: 3,
+    events.hide_sole_key_from_counts: 3,
+    events.replace_hsm_outside: 2,
+    events.wait_minutes: 10,
+    changes.repair_hsm: 30,
+    changes.resume: 8,
+    changes.abandon: 2,
+}
+"""Repairs have short walks of their own: after many other faults, nearly all of them would be refused."""
+_ACTIONS_BY_NAME = {action.__name__: action for action in _WEIGHTS | _REPAIR_WEIGHTS}
+REPAIR_SITUATIONS = ("a repair deleted an HSM", "a repair met a last copy", "a command was killed")
 SITUATIONS = (
     "the last copy of a key was at stake",
     "the last copy of a user was at stake",
@@ -56,8 +71,8 @@ SITUATIONS = (
 """A run that has not reached all of these proves too little."""
 _RESUMES = 4
 """After the faults have ended, an operation must end within so many attempts."""
-_RIGHTLY_REFUSED = ("would remain", "would span only 1 AZ", "no longer exists", "several new clusters")
-"""An operation cannot end if its HSM is needed or gone by now, or if nobody can know which cluster it made."""
+_RIGHTLY_REFUSED = ("would remain", "would span only 1 AZ", "no longer exists", "several new clusters", " is back")
+"""An operation cannot end if its HSM is needed, back or gone by now, or if nobody can know which cluster it made."""
 _IN_MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
@@ -75,6 +90,7 @@ class Setting:
     """The crypto users of each machine."""
     minutes_ahead: tuple[int, ...] = (0, 0)
     has_unlisted_owner: bool = False
+    unlisted_owner: str = UNLISTED_OWNER
 
 
 class Step(NamedTuple):
@@ -139,7 +155,7 @@ class Walk:
         """The command line that began each interrupted operation."""
         if setting.has_unlisted_owner:
             for cluster in self.clusters:
-                cluster.add_unlisted_owner()
+                cluster.add_unlisted_owner(setting.unlisted_owner)
         if setting.changes_an_hour:
             self.clusters[0].keep_busy(setting.changes_an_hour)
         self.cloud.timeline.sleep(HOUR)
@@ -147,7 +163,7 @@ class Walk:
     def take(self, step, *, all_monitors=True):
         """Take a step, then judge every monitor on both machines, or only one machine's `status` of its cluster."""
         scene = Scene(self, step.details, step.machine, step.cluster)
-        action = ACTIONS[step.action]
+        action = _ACTIONS_BY_NAME[step.action]
         if not scene.cluster.hsms:
             action = events.add_hsm_outside
         action(scene)
@@ -192,7 +208,7 @@ class Walk:
 
     def _can_show_health(self, cluster):
         """Whether the keys of every HSM can be listed."""
-        has_owners = all(cluster.copies(owner) for owner in OWNERS)
+        has_owners = all(cluster.copies(owner) for machine in self.machines for owner in (*OWNERS, *machine.owners))
         can_log_in = has_owners and not any(machine.has_damaged_breaker for machine in self.machines)
         return can_log_in and self.judge.reaches_every_hsm(cluster)
 
@@ -241,7 +257,7 @@ def walking(setting, situations=None):
         yield Walk(Path(folder), setting, Counter() if situations is None else situations)
 
 
-def drawn(seed):
+def drawn(seed, weights=_WEIGHTS, length=STEPS):
     """The setting and the steps of a seed."""
     chance = Random(seed)
     setting = Setting(
@@ -256,9 +272,16 @@ def drawn(seed):
     )
     steps = [
         Step(action.__name__, chance.randrange(1000), int(chance.random() < 0.4), int(chance.random() < 0.12))
-        for action in chance.choices(list(_WEIGHTS), list(_WEIGHTS.values()), k=STEPS)
+        for action in chance.choices(list(weights), list(weights.values()), k=length)
     ]
     return setting, steps
+
+
+def drawn_with_repairs(seed):
+    """The machines mostly have every password, except that of KMS."""
+    setting, steps = drawn(seed, _REPAIR_WEIGHTS, length=10)
+    owners = (USERS, USERS) if seed % 5 else setting.owners
+    return replace(setting, owners=owners, unlisted_owner=KMS_USER), steps
 
 
 def violation(setting, steps, situations=None, monitors_every=1):
@@ -288,11 +311,11 @@ def shortest(setting, steps, monitors_every=1):
     return steps
 
 
-def judge_walks(seeds, monitors_every=1):
+def judge_walks(seeds, monitors_every=1, draw=drawn):
     """Fail with the shortest form of the first walk that breaks a promise; else count the situations reached."""
     situations = Counter()
     for seed in seeds:
-        setting, steps = drawn(seed)
+        setting, steps = draw(seed)
         if broken := violation(setting, steps, situations, monitors_every):
             steps = shortest(setting, steps, monitors_every)
             pytest.fail("\n".join(map(str, (broken, setting, *steps))), pytrace=False)

@@ -1,0 +1,106 @@
+"""Whatever happens at any step of `hsm replace --repair`, it loses no key or user and buys at most one HSM."""
+
+import re
+from itertools import count, product
+
+import pytest
+from support.model import changes
+from support.model.cloud import Mishaps
+from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, is_degraded, lacks_key, last_key_of_kms, with_fault
+from support.model.timeline import MINUTE
+
+INCIDENTS = [
+    pytest.param(fault, setting, marks=() if setting == "key store" and fault is not is_degraded else pytest.mark.slow)
+    for fault, setting in product(FAULTS, SETTINGS)
+]
+
+
+def at_each_record(fault, setting, disturb):
+    """Yield the scene after a repair that was disturbed at its first record in the journal, its second, and so on."""
+    for position in count(1):
+        with with_fault(fault, setting) as scene:
+            scene.records = []
+
+            def note(kind, fields, position=position):
+                scene.records.append((kind, fields.get("action")))
+                if len(scene.records) == position:
+                    disturb(scene)
+
+            scene.cloud.after_record = note
+            scene.change(scene.repair_line)
+            if len(scene.records) < position:
+                assert position > 6, "the repair does not get under way"
+                return
+            yield scene
+            assert scene.lost_items == [], scene.records[:position]
+            assert len(scene.cloud.purchases) <= 1, scene.records[:position]
+
+
+def repeat(scene):
+    scene.cloud.timeline.sleep(10 * MINUTE)
+    return scene.change(scene.repair_line)
+
+
+def resume(scene):
+    for operation in changes.open_operations(scene):
+        changes.resume_operation(scene, operation, Mishaps())
+
+
+def kill(scene):
+    scene.cloud.mishaps.dies = 1
+
+
+def is_before_deletion(scene):
+    return ("step-started", "delete-hsm") not in scene.records
+
+
+@pytest.mark.parametrize("go_on", [resume, pytest.param(changes.abandon, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
+def test_a_killed_repair_is_finished(fault, setting, go_on):
+    for scene in at_each_record(fault, setting, kill):
+        go_on(scene)
+        ran = repeat(scene)
+        if go_on is changes.abandon and not scene.cloud.purchases:  # nobody has found out that its order was never sent
+            added = scene.change(re.search(r"hsmctl (hsm add .*)", ran.err)[1])
+            assert added.code == 0, added.err
+            ran = repeat(scene)
+        assert scene.faulty not in scene.cluster.hsms, ran.err
+        assert len(scene.cluster.hsms) == 3, ran.err
+
+
+@pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
+def test_the_hsm_that_aws_puts_in_its_place_stays(fault, setting):
+    def replace_hsm(scene):
+        if scene.faulty in scene.cluster.hsms:
+            scene.cloud.replace_hsm(scene.cluster.cluster_id, scene.faulty)
+
+    for scene in at_each_record(fault, setting, replace_hsm):
+        resume(scene)
+        repeat(scene)
+        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        assert not changes.open_operations(scene)
+
+
+@pytest.mark.parametrize("setting", [pytest.param(setting, marks=pytest.mark.slow) for setting in SETTINGS])
+def test_a_killed_repair_deletes_nothing_if_the_new_hsm_lacks_the_key_too(setting):
+    def lacks_key_in_backup_too(scene):
+        lacks_key(scene)
+        scene.cluster.backed_up_hsm = scene.cluster.hsms[scene.faulty]
+
+    for scene in at_each_record(lacks_key_in_backup_too, setting, kill):
+        resume(scene)
+        repeat(scene)
+        assert not scene.cluster.former_hsms
+
+
+@pytest.mark.parametrize(
+    "leave", [pytest.param(leave, marks=() if leave is last_key_of_kms else pytest.mark.slow) for leave in LAST_COPIES]
+)
+@pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
+def test_a_last_copy_that_appears_is_kept(fault, setting, leave):
+    def leave_last_copy(scene):
+        if is_before_deletion(scene):
+            leave(scene.cluster, scene.faulty)
+
+    for scene in at_each_record(fault, setting, leave_last_copy):
+        repeat(scene)

@@ -1,0 +1,74 @@
+"""No printed command destroys a last copy that appears between printing and pasting.
+
+`support/suggested_commands.py` also fails every test in which a command gets a ready reason for losing a last copy.
+"""
+
+import re
+from contextlib import contextmanager
+from itertools import product
+
+import pytest
+from support.model import changes
+from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, lacks_key, with_fault
+from support.model.timeline import MINUTE
+
+DELETION = re.compile(
+    r"hsmctl ((?:hsm remove|hsm replace|cluster scale|operation resume)"
+    r"(?: (?:hsm-\w+|cluster-\w+|orders|\w{26}))*(?: --[\w-]+(?: '[^']*'| \w[\w-]*)?)*)"
+)
+CHECKS = ("sync check orders", "sync check orders --via each-hsm", "status orders", "status orders --all")
+
+
+def found(scene):
+    return ""
+
+
+def added(scene):
+    return scene.change("hsm add orders --allow-degraded failed").out
+
+
+def interrupted(scene):
+    def kill_after_purchase(_kind, fields):
+        scene.cloud.mishaps.dies = int(fields.get("action") == "wait-hsm")
+
+    scene.cloud.after_record = kill_after_purchase
+    scene.change(scene.repair_line)
+    scene.cloud.after_record = lambda *_: None
+    return ""
+
+
+def abandoned(scene):
+    interrupted(scene)
+    (operation,) = changes.open_operations(scene)
+    return scene.run(f"operation abandon {operation['operation_id']} --reason x").out
+
+
+@contextmanager
+def advised(fault, setting, stage):
+    """Yield the scene, and each command that can delete an HSM and needs no reason of the operator's."""
+    with with_fault(fault, setting) as scene:
+        printed = scene.run(CHECKS[0]).out + stage(scene)
+        scene.cloud.timeline.sleep(20 * MINUTE)
+        for line in (*CHECKS, f"hsm replace {scene.faulty} --dry-run", f"hsm remove {scene.faulty} --dry-run"):
+            ran = scene.run(f"{line} -o json")
+            printed += ran.out + ran.err
+        yield scene, sorted({line for line in DELETION.findall(printed) if not re.search(r" (REASON|N)\b", line)})
+
+
+@pytest.mark.parametrize(
+    ("fault", "setting", "stage"),
+    [
+        pytest.param(*incident, marks=() if incident == (lacks_key, "key store", added) else pytest.mark.slow)
+        for incident in product(FAULTS, SETTINGS, (found, added, interrupted, abandoned))
+    ],
+)
+def test_no_advice_destroys_a_later_last_copy(fault, setting, stage):
+    with advised(fault, setting, stage) as (_, lines):
+        assert lines
+    for position, leave in product(range(len(lines)), LAST_COPIES):
+        with advised(fault, setting, stage) as (scene, lines):
+            scene.run("sync hold release orders --reason repaired")
+            for hsm_id in re.findall(r"hsm-\w+", lines[position])[:1] or [scene.faulty]:
+                leave(scene.cluster, hsm_id)
+            ran = scene.change(re.sub(r" --context \w+", "", lines[position]))
+            assert scene.lost_items == [], f"{lines[position]}: {leave.__name__}\n{ran.err}"
