@@ -261,9 +261,11 @@ class Operations:
             replaces: An open operation that the caller abandons before it applies the plan.
         """
         plan = guarded_plan(plan, playbook)
-        blocking = (operation for operation in self._blocking(plan) if operation != replaces)
+        others = [operation for operation in self.open_on(plan) if operation != replaces]
+        blocking = (operation for operation in others if not operation.has_failed_last_check)
+        reminders = (_repeat_check_advice(operation) for operation in others if operation.has_failed_last_check)
         preconditions = (*map(self._blocking_precondition, blocking), *plan.preconditions)
-        warnings = (*plan.warnings, *self.damage_warnings())
+        warnings = (*plan.warnings, *reminders, *self.damage_warnings())
         return replace(plan, preconditions=preconditions, warnings=warnings).without_unsafe_advice()
 
     def damage_warnings(self) -> tuple[str, ...]:
@@ -380,6 +382,11 @@ def _with_reasons(operation: Operation, playbook: Playbook, reasons: Mapping[str
     steps = replace(operation.plan, steps=steps).with_waivers(reasons).steps
     records = (replace(record, step=step) for record, step in zip(operation.steps, steps, strict=True))
     return replace(operation, steps=tuple(records))
+
+
+def _repeat_check_advice(operation: Operation) -> str:
+    resume = Command("operation resume", operation.operation_id, cluster=None)
+    return f'the last check of "{operation.plan.title}" failed; once its cause is fixed, repeat it: ' + resume
 
 
 def _resume_or_abandon(operation: Operation) -> str:

@@ -217,6 +217,7 @@ class StatusChecks(Service):
                 retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
+                failed_checks=_failed_checks(journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
                 planned=find_planned_change(cluster, value_or(journal, _Journal((), {})).uninterrupted, now),
                 client_hosts=client_host_names(self.connection.context_of(cluster)),
@@ -379,6 +380,11 @@ def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
     if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
         return Failed(TimedOut(outcome.error.what, outcome.error.why, options.timeout_hint))
     return outcome
+
+
+def _failed_checks(journal: Outcome[_Journal]) -> frozenset[str]:
+    interrupted = value_or(journal, _Journal((), {})).interrupted
+    return frozenset(operation.operation_id for operation in interrupted if operation.has_failed_last_check)
 
 
 def _operations_of(cluster_id: str, journal: Outcome[_Journal]) -> Outcome[Sequence[str]]:

@@ -488,12 +488,14 @@ class EvidenceChecks(Service):
             return _add_failure(evidence, EvidenceLevel.HOST, error)
 
     def _interrupted_operation_ids(self, cluster: Cluster, operations: Sequence[Operation]) -> list[str]:
-        """Return the ids of the cluster's open operations that no process is running."""
+        """Return the ids of the cluster's open operations that block changes, and that no process is running."""
         cluster_operations = (operation for operation in operations if operation.target == cluster.cluster_id)
         return [
             operation.operation_id
             for operation in cluster_operations
-            if operation.state is OperationState.OPEN and not self.connection.operations.running_by(operation)
+            if operation.state is OperationState.OPEN
+            and not operation.has_failed_last_check
+            and not self.connection.operations.running_by(operation)
         ]
 
     def _host_deadline(self, deadline: float) -> float:

@@ -6,6 +6,7 @@ import pytest
 from support.host.memory_clients import MemoryConsoles
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry
@@ -108,6 +109,24 @@ def test_a_locked_user_can_be_unlocked_and_the_check_repeated(failed_check):
     assert unlocked.code == 0, unlocked.err
     assert "found no differences" in failed_check.run(*GROW).out
     assert failed_check.open_operations() == []
+
+
+def test_the_cure_and_status_say_how_to_repeat_the_check(failed_check):
+    (operation_id,) = failed_check.open_operations()
+    assert f"operation resume {operation_id}" in failed_check.run("user", "unlock", "app").err
+    assert "its last check failed" in failed_check.run("status", "-o", "json").out
+    assert failed_check.run("operation", "resume", operation_id).code == 0
+    assert "its last check failed" not in failed_check.run("status", "-o", "json").out
+
+
+@pytest.mark.parametrize("check", [("status",), ("sync", "check", "orders", "--via", "host")])
+def test_a_failed_check_is_not_said_to_block_a_repair(failed_check, check):
+    (cluster,) = failed_check.plane.held.values()
+    hsms = (replace(cluster.hsms[0], state=HsmState.DEGRADED), *cluster.hsms[1:])
+    failed_check.plane.held[cluster.cluster_id] = replace(cluster, hsms=hsms)
+    advice = failed_check.run(*check, "-o", "json").out
+    assert "hsm replace" in advice
+    assert "blocks other changes" not in advice
 
 
 def test_a_failed_check_fails_again_until_it_is_cured(failed_check):

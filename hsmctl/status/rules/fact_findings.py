@@ -289,15 +289,18 @@ def judge_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
         )
 
 
-def interrupted_operation_problems(operation_ids: Sequence[str]) -> Iterator[Problem]:
+def interrupted_operation_problems(facts: Facts) -> Iterator[Problem]:
     """Warn of every interrupted operation."""
-    for operation_id in operation_ids:
+    for operation_id in value_or(facts.open_operations, ()):
+        says = f"operation {operation_id} was interrupted and is still open"
+        if operation_id in facts.failed_checks:
+            says = f"operation {operation_id} made its changes, but its last check failed and must be repeated"
         yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.WARNING,
             cause=Cause.INTERRUPTED,
             brief="unfinished",
-            says=f"operation {operation_id} was interrupted and is still open",
+            says=says,
             about=operation_id,
             remedy=Remedy(fix=Fix(command=Command("operation resume", operation_id, cluster=None))),
         )

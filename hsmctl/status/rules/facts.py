@@ -141,6 +141,8 @@ class Facts:
     """The operations in the journal's summary; needed for a cluster that may be parked or awaits an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
     """The ids of the cluster's interrupted operations."""
+    failed_checks: frozenset[str] = frozenset()
+    """The ids of the open operations of which only a failed check is left. They block no change."""
     planned: PlannedChange | None = None
     """The running operation that adds or deletes HSMs."""
     memory: Outcome[Memory] | None = None
@@ -200,7 +202,7 @@ class Facts:
             hold=value_or(self.hold, None),
             observations=self.observations,
             actions=self.actions,
-            interrupted=value_or(self.open_operations, ()),
+            interrupted=[name for name in value_or(self.open_operations, ()) if name not in self.failed_checks],
             unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
             key_counts=series.get(KEY_METRIC, {}),
             has_client_hosts=self.has_client_hosts,

@@ -214,7 +214,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     yield from judge_certificates(facts)
     yield from path_findings
     # Before the clients: an interrupted removal has taken an address off them, which configuring would put back.
-    yield from interrupted_operation_problems(value_or(facts.open_operations, ()))
+    yield from interrupted_operation_problems(facts)
     yield from client_problems
     explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
     yield from (problem for problem in judge_skipped_hosts(facts) if problem.client not in explained_clients)

@@ -65,12 +65,13 @@ class UnfinishedWork:
 
 def interrupted_work(operation: Operation) -> UnfinishedWork:
     """Report an open operation that no process is running."""
+    brief = "last check failed" if operation.has_failed_last_check else "interrupted"
     problem = Problem(
         topic=StatusTopic.OPERATION,
         severity=StatusSeverity.WARNING,
         cause=Cause.INTERRUPTED,
-        brief="interrupted",
-        says=f"interrupted: {clip_long_words(operation.plan.title)} (operation {operation.operation_id})",
+        brief=brief,
+        says=f"{brief}: {clip_long_words(operation.plan.title)} (operation {operation.operation_id})",
         about=operation.operation_id,
         as_of=operation.updated_at,
         remedy=Remedy(fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None))),
