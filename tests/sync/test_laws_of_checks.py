@@ -268,3 +268,12 @@ def test_applications_raise_no_alarm_at_any_read(event, mode, tmp_path):
         scene = CliWorld(tmp_path, mode)
         scene.before_read[read] = EVENTS[event]
         assert passes(scene, "sync check --require-keys"), read
+
+
+async def test_the_ui_shows_the_whole_result_if_each_hsm_has_the_same_keys(tmp_path):
+    scene = scene_after(lock_admin, tmp_path, CliMode.INTERACTIVE)
+    session = ContextSession(scene.world.hsmctl(scene.context, folder=tmp_path), lambda _: None)
+    await session.look()
+    cluster = scene.world.plane.held[CLUSTER]
+    await session.check(cluster, check_options("--via each-hsm", session.connection)[1])
+    assert session.fleet.check(cluster).coverage.verdict == "not in sync"
