@@ -208,7 +208,7 @@ class HsmRepairs(Service):
         settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
         if _being_created(faulty):
             settled = settled.postponed("the HSM is not deleted")
-        waiting = {AWAITS_COUNTS: "", WAITS_FOR: "the check of the keys"}
+        waiting = {AWAITS_COUNTS: "", WAITS_FOR: "the key check"}
         last_copy = replace(last_copy, inputs={**last_copy.inputs, **waiting})
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
         says = f"check that the other HSMs have every key, then delete {hsm.hsm_id}"
@@ -279,7 +279,7 @@ class HsmRepairs(Service):
         """Release the repair's hold if no key has a problem, and return what is left to say."""
         if trouble := _key_trouble(situation, report):
             return {_UNRESOLVED: trouble}
-        results = {"check": report.summary if report.problems else str(report.verdict)}
+        results = {"check": str(report.verdict)}
         if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
             self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
             results["hold"] = "released"

@@ -67,7 +67,8 @@ def test_a_missing_key_and_then_a_dead_hsm(kind, monkeypatch):
             text = "".join(outputs)
             print(f"{text}{kind}, {fault}: {len(outputs) - 1} commands, {len(text.split())} words")  # noqa: T201
             assert "--allow-" not in text
-            assert len(text.split()) <= 350
+            before_pending_notes = text.partition("pending change")[0]  # one for each key that is on its way
+            assert len(before_pending_notes.split()) <= 350
         remaining_ids = hsmctl("hsm list -o name").text.split()
         assert len(remaining_ids) == len(hsm_ids)
         assert not {*remaining_ids} & {*hsm_ids[:2]}
