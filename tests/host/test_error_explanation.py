@@ -88,3 +88,9 @@ def test_numbers_and_names_are_one_to_one() -> None:
 def test_the_commonest_errors_of_the_java_provider_are_known(text: str, word: str) -> None:
     (explained,) = (explanation for explanation in explain(text) if explanation.source == "java")
     assert word in explained.means
+
+
+def test_a_failed_replication_of_a_user_is_not_to_be_repeated():
+    error = as_error("user replicate", "User replicate failed on 3 of 3 connections")
+    assert "another user of this name" in error.why
+    assert "again" not in error.hint
