@@ -30,7 +30,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules.count_gaps import latest_common_counts, latest_hsm_counts, select_recent
+from hsmctl.cluster.rules.count_gaps import FRESH, latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 from hsmctl.connection import Service
 
@@ -120,16 +120,17 @@ class SafetyChecks(Service):
         return latest_common_counts(select_recent(samples.value, self.clock.now()))
 
     def counts_until_last_of(self, cluster: Cluster, hsm_id: str, metric: str) -> Samples:
-        """Return the recent values of all HSMs; if that one has none, those from the day on which it last had any."""
+        """Return the recent values of all HSMs; if those of that one have ended, the values around its last."""
         read = partial(self.use(AwsMetrics).samples, cluster.cluster_id)
         hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
         recent = read(hsm_ids, metric, self.context.conveniences.counts_span)
-        if recent.get(hsm_id):
+        own_samples = recent.get(hsm_id)
+        if own_samples and self.clock.now() - own_samples[-1].at <= FRESH:
             return recent
-        days = read([hsm_id], metric, LONGEST_RETENTION).get(hsm_id)
-        if not days:
+        own_samples = own_samples or read([hsm_id], metric, LONGEST_RETENTION).get(hsm_id)
+        if not own_samples:
             return recent
-        earlier = self.use(AwsMetrics).samples_of_day(cluster.cluster_id, hsm_ids, metric, days[-1].at)
+        earlier = self.use(AwsMetrics).samples_of_day(cluster.cluster_id, hsm_ids, metric, own_samples[-1].at)
         return {**recent, **{counted_id: values for counted_id, values in earlier.items() if values}}
 
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:

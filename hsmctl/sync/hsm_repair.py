@@ -151,7 +151,7 @@ class HsmRepairs(Service):
         if situation.hold is None and faulty.lacked_keys and not faulty.has_failed:
             return self.use(ClusterHolds).new_hold(situation.cluster.cluster_id, f"{faulty.hsm.hsm_id} {faulty.fault}")
         is_left_over = situation.actions.is_hold_for_keys and not (faulty.has_failed or situation.key_problems)
-        if situation.is_held_for_open_keys or is_left_over:
+        if faulty.may_pass_hold or is_left_over:
             return situation.hold
         return None
 

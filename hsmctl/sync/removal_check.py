@@ -50,6 +50,7 @@ from hsmctl.sync.rules.last_copy import (
     is_at_risk,
     no_last_copy,
     owners_worth_listing,
+    surplus_copies,
     uneven_copies,
     unlisted_copies,
     unlisted_owners,
@@ -297,6 +298,8 @@ class _LastCopySearch:
             copies = [*unlisted_copies(self._open_problems(report), report, self._leaving, owners), *copies]
             if any(copy.is_unlisted for copy in copies):
                 owners_to_list = owners
+        elif report.evidence.keys is None:  # a key can have come since the last listing
+            copies = [*surplus_copies(self._open_problems(report), report.evidence, self._leaving, ()), *copies]
         if self._lists_keys and not self._failure:  # only the counts can show a key that nobody lists
             self._failure = report.evidence.failures.get(EvidenceLevel.CONTROL, "")
         return RemovalRisks(

@@ -322,6 +322,105 @@ def test_without_a_stored_password_a_dead_hsm_stays_until_a_check(incident):
     incident.assert_repaired(incident.repair())
 
 
+def test_it_uses_an_hsm_that_was_added_beside_one_that_still_counts(incident):
+    incident.degrade()
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
+    incident.sleep(20 * MINUTE)
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_degraded_hsm_beside_an_older_one_of_its_az_gets_a_new_one(incident):
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
+    incident.sleep(2 * HOUR)
+    incident.degrade()
+    assert "create an HSM" in incident.repair("--dry-run").out
+
+
+def test_it_uses_an_hsm_that_was_added_in_another_az_days_ago(incident):
+    incident.die()
+    incident.run("hsm add orders --zone eu-central-1c --allow-degraded outage")
+    incident.sleep(3 * DAY)
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_hold_for_the_key_of_another_hsm_keeps_a_dead_one(incident):
+    incident.cluster.lose("kek-1", incident.others[:1])
+    incident.sleep(HOUR)
+    incident.run("sync check orders --via each-hsm")
+    incident.run("sync hold set orders --reason freeze")
+    incident.die()
+    incident.assert_stopped(incident.repair(), "is on hold", bought=1)
+    assert incident.advice()[0].startswith("sync hold release")
+
+
+def test_an_hsm_that_was_added_for_an_earlier_failure_does_not_serve_twice(incident):
+    incident.die()
+    incident.run("hsm add orders --zone eu-central-1c --allow-degraded outage")
+    incident.assert_repaired(incident.repair())
+    incident.sleep(HOUR)
+    incident.faulty = incident.others[0]
+    incident.die()
+    incident.assert_repaired(incident.repair())
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_the_hsm_of_an_old_repair_serves_only_while_the_cluster_can_spare_one(incident, is_needed):
+    incident.die()
+    incident.run("sync hold set orders --reason audit")
+    incident.assert_stopped(incident.repair(), "is on hold", bought=1)
+    incident.run("sync hold release orders --reason over")
+    incident.cluster.set_dead(incident.faulty, is_dead=False)
+    for hsm_id in incident.others if is_needed else ():
+        incident.cloud.start_deletion(incident.cluster.cluster_id, hsm_id)
+    incident.sleep(3 * DAY)
+    incident.die()
+    assert ("create an HSM" in incident.repair("--dry-run").out) == is_needed
+
+
+def test_the_surplus_of_a_dead_hsm_shows_while_its_busy_counts_leave_the_last_hour():
+    with incident_with("kmsuser", changes_an_hour=600) as incident:
+        for _ in range(6):
+            incident.cluster.create_key(incident.faulty, "kmsuser")
+        for _ in range(3):
+            incident.sleep(20 * MINUTE)
+        incident.die()
+        assert "would destroy" in incident.repair("--dry-run").out
+        incident.sleep(40 * MINUTE)
+        assert "would destroy" in incident.repair("--dry-run").out
+
+
+def add_and_check_then_forget_the_passwords(incident):
+    incident.lose_key()
+    incident.run("sync check orders --via each-hsm")
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
+    incident.sleep(40 * MINUTE)
+    incident.run("sync check orders --via each-hsm")
+    incident.machine.context = replace(incident.machine.context, user="", crypto_users=(), password=None)
+
+
+def test_without_a_stored_password_an_earlier_reading_and_new_counts_suffice(incident):
+    add_and_check_then_forget_the_passwords(incident)
+    incident.repair()
+    assert incident.faulty not in incident.cluster.hsms
+
+
+@pytest.mark.parametrize("command", ["replace --repair", "remove --allow-unequal lacking"])
+def test_without_a_stored_password_the_missing_key_hides_no_later_last_copy(incident, command):
+    add_and_check_then_forget_the_passwords(incident)
+    incident.cluster.create_key(incident.faulty, "cu_ops")
+    incident.sleep(6 * MINUTE)
+    ran = incident.run(f"hsm {command} {incident.faulty} --confirm 4d5e6f")
+    incident.assert_stopped(ran, "would destroy 1 key", bought=0)
+    assert "--via each-hsm" in ran.err
+
+
+def test_without_a_stored_password_an_hsm_that_answers_needs_counts(incident):
+    add_and_check_then_forget_the_passwords(incident)
+    incident.cluster.hsms[incident.faulty].counts.clear()
+    incident.sleep(HOUR)
+    incident.assert_stopped(incident.repair(), "no recent key counts", bought=0)
+
+
 def test_a_dead_hsm_stays_if_its_replacement_dies_too(incident):
     def die(hsm_id):
         incident.cluster.set_dead(hsm_id, is_dead=True)

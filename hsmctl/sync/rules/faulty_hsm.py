@@ -7,6 +7,7 @@ from functools import cached_property
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.text_format import pluralize, printable, short_label
+from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
@@ -56,7 +57,9 @@ class FaultyHsm:
     def replacements(self) -> list[Hsm]:
         """The HSMs that hsmctl, AWS or somebody else has added for this fault, and that work or are being created."""
         situation = self.situation
-        purposes = {purchase.hsm_id: purchase.replaces for purchase in situation.actions.purchases}
+        # The cluster may have come to need the HSM of a repair that was given up long ago.
+        purchases = situation.actions.purchases if self._is_spare else self._recent_purchases
+        purposes = {purchase.hsm_id: purchase.replaces for purchase in purchases}
         replacements = []
         for other in existing_hsms(situation.cluster):
             if other.hsm_id == self.hsm.hsm_id or other in situation.failed_hsms:
@@ -79,6 +82,15 @@ class FaultyHsm:
             purchase.replaces in present_ids and self.hsm.hsm_id in (purchase.replaces, purchase.hsm_id)
             for purchase in self._recent_purchases
         )
+
+    @property
+    def may_pass_hold(self) -> bool:
+        """Whether the hold is for this fault. One for a key that another HSM lacks also keeps a failed HSM."""
+        return self.situation.is_held_for_open_keys and (bool(self.lacked_keys) or not self.has_failed)
+
+    @property
+    def _is_spare(self) -> bool:
+        return self.situation.has_spare((self.hsm.hsm_id,))
 
     @property
     def _recent_purchases(self) -> list[Purchase]:
@@ -110,14 +122,18 @@ class FaultyHsm:
         situation = self.situation
         if not self.has_failed:
             return False
+        own_times = [sample.at for sample in situation.key_counts.get(self.hsm.hsm_id, ())]
+        other_times = [sample.at for sample in situation.key_counts.get(other.hsm_id, ())]
+        have_counted_together = bool(own_times and other_times) and other_times[0] <= own_times[-1]
+        if have_counted_together and own_times[-1] < min(other_times[-1], situation.now - FRESH):
+            return False
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
-        for purchase in self._recent_purchases:
+        is_younger = bool(own_times and other_times) and not have_counted_together
+        for purchase in situation.actions.purchases if is_younger else self._recent_purchases:
             if purchase.hsm_id == other.hsm_id and purchase.despite_failure:
                 return present_ids.issuperset(purchase.beside)
         if other.zone != self.hsm.zone:
             return False
-        if other.state is HsmState.CREATE_IN_PROGRESS:
-            return True
-        if own_counts := situation.key_counts.get(self.hsm.hsm_id):
-            return all(sample.at > own_counts[-1].at for sample in situation.key_counts.get(other.hsm_id, ()))
-        return situation.has_spare((self.hsm.hsm_id,))
+        if have_counted_together:  # the failed HSM still reports, so the time of its failure is unknown
+            return self._is_spare and other_times[0] - own_times[0] > FRESH
+        return other.state is HsmState.CREATE_IN_PROGRESS or bool(own_times) or self._is_spare

@@ -329,13 +329,19 @@ def unlisted_copies(
         missed = [problem.finding for problem in problems if problem.finding.is_partial and not problem.finding.is_new]
         if any(finding.key and even_keys.same_as(finding.key) for finding in missed):
             hsm_ids.update(leaving)  # it is missing on an HSM that the host no longer reaches
-    evidence = report.evidence
+    yield from surplus_copies(problems, report.evidence, leaving, owners)
+    for hsm_id in sorted(hsm_ids & {*leaving}):
+        yield missed_key_risk(hsm_id, owners)
+
+
+def surplus_copies(
+    problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: Collection[str], owners: Collection[str]
+) -> Iterator[CopyAtRisk]:
+    """Yield a risk for each leaving HSM that counts more keys than the others, apart from those that were read."""
     samples = evidence.series.get(KEY_METRIC, {})
     counts = compare_unlisted(problems, samples, leaving, _remaining(evidence, leaving), evidence.at or NEVER)
     for hsm_id, surplus in counts.surplus.items():
         yield surplus_risk(hsm_id, surplus, owners)
-    for hsm_id in sorted(hsm_ids & {*leaving}):
-        yield missed_key_risk(hsm_id, owners)
 
 
 def surplus_risk(hsm_id: str, surplus: int, owners: Collection[str]) -> CopyAtRisk:
@@ -467,6 +473,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     if any(copy.surplus for copy in risks.copies):
         if risks.password_command:
             yield "let hsmctl list those keys: " + risks.password_command
+        elif risks.obstacle:
+            yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "keep the HSM, and " + support
         return
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]

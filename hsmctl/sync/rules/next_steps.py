@@ -618,9 +618,9 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     if not faulty.replacements:
         return _mark_due(repair, *([release] if situation.hold else []), last_check)
     first_steps = [] if situation.has_client_hosts and situation.has_stored_password else [check]
-    if _has_other_hold(situation):
+    if situation.hold and not faulty.may_pass_hold:
         first_steps.append(release)
-    return _mark_due(*first_steps, repair, *([release] if situation.is_held_for_open_keys else []), last_check)
+    return _mark_due(*first_steps, repair, *([release] if faulty.may_pass_hold else []), last_check)
 
 
 def _has_other_hold(situation: Situation) -> bool:

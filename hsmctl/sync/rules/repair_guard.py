@@ -199,7 +199,7 @@ class RepairGuard:
 
     def _why_not_compared(self) -> str:
         """Return why the counts say nothing about the unlisted keys of an HSM that answers."""
-        if self._owners is None or self.is_silent:
+        if self.evidence.sees_every_key or self.is_silent:
             return ""
         return self._totals.doubt
 
