@@ -58,6 +58,7 @@ from hsmctl.sync.rules.copies import tokens_to_count
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge_parked
 from hsmctl.sync.rules.history import history_scope, past_comparison, past_evidence, with_exit_code
+from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineChanges
 from hsmctl.sync.rules.replicas.comparison import Report, only_cluster
 from hsmctl.sync.rules.request import Requirements, SyncRequest
 from hsmctl.sync.rules.required_keys import RequiredUsers, comparison_exit, offer_counting
@@ -175,6 +176,10 @@ class SyncChecks(Service):
         result = self._compare(target, request, on_progress)
         self._record_comparison(result)
         return result
+
+    def compare_with_baseline(self, result: ComparisonResult, baseline: Baseline) -> BaselineChanges | None:
+        """Return how the keys of a finished check differ from another baseline. Nothing is stored."""
+        return self._explain_losses(with_requirements(result, Requirements(baseline=baseline))).baseline
 
     def accept_losses(self, result: ComparisonResult, baseline_path: str) -> None:
         """Close the losses against a baseline file, because the operator has saved this check's keys in it."""

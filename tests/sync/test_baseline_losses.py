@@ -3,7 +3,10 @@
 from dataclasses import replace
 
 import pytest
+from support.changes.scenes import DELETE_KEY
 from support.command_run import hsmctl
+from support.routine.watch import BASELINE, EXPORTER
+from support.routine.world import RoutineWorld
 from support.sync.cli_world import CliWorld, WorldWithTokens
 from support.world import CLUSTER, HSMS, World, aes, seed_keys
 
@@ -154,3 +157,47 @@ def test_the_advice_saves_an_outdated_baseline_anew(deleted):
     ran = deleted.hsmctl("sync check --baseline keys.json")
     assert ran.code == 0
     assert "--save-baseline" not in ran.err
+
+
+def test_the_advice_names_a_key_that_was_lost_before_it_was_pasted(deleted):
+    advice = deleted.hsmctl("sync check --baseline keys.json").err.rpartition("next: hsmctl ")[2]
+    del deleted.world.tokens.held[CLUSTER][0]
+    assert (
+        "no longer has 1 missing key that hsmctl has no record of deleting: db-kek-001\n" in deleted.hsmctl(advice).err
+    )
+
+
+def test_a_damaged_baseline_can_be_saved_anew(scene):
+    (scene.folder / "keys.json").write_text('{"schema": "hsmctl/sync.baseline@1"')
+    assert scene.hsmctl("sync check --save-baseline keys.json").code == 0
+
+
+def test_an_unreadable_hsm_gets_no_advice_to_save_the_baseline(tmp_path):
+    hsmctl(World(), "sync", "check", "--save-baseline", f"{tmp_path}/keys.json")
+    first, *others = seed_keys()
+    world = World(keys=[replace(first, identity=first.identity._replace(label=b"old")), *others])
+    world.tokens.errors[HSMS[0]] = Unreachable(HSMS[0], "timed out")
+    ran = hsmctl(world, "sync", "check", "--baseline", f"{tmp_path}/keys.json")
+    assert "was renamed to old" in ran.out
+    assert "--save-baseline" not in ran.err
+
+
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        (f"{DELETE_KEY} --now retired", "was deleted with hsmctl"),
+        ("key rename data new", "was renamed to new"),
+        ("key rotate data --rename-old old", "was renamed to old"),
+    ],
+)
+def test_a_colleagues_change_fails_only_the_check_against_the_file(line, says, tmp_path):
+    world = RoutineWorld(tmp_path)
+    world.type("sync check orders --save-baseline keys.json", "monitor")
+    assert world.type(line).code == 0
+    ran = world.type(BASELINE, "monitor")
+    assert ran.code == 1
+    assert f"data (secret-key) {says}" in ran.out
+    assert "--save-baseline" in ran.err
+    assert world.type("status").code == 0
+    assert world.type("sync report -o json").document["data"][0]["open_since"] is None
+    assert world.type(EXPORTER).code == 0

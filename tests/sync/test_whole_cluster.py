@@ -279,6 +279,23 @@ def test_a_baseline_needs_no_token_entry_and_covers_every_user(world):
     assert "card-data (secret-key) is missing" in ran.out
 
 
+def test_saving_a_baseline_with_fewer_passwords_names_the_user_that_it_drops(world):
+    line = f"sync check --save-baseline {world.folder}/keys.json"
+    world.run(line, world.context("payments"))
+    assert "no longer has the keys of payments" in world.run(line, world.context()).err
+
+
+@pytest.mark.parametrize(("saved_by", "checked_by"), [(["payments"], []), ([], ["payments"])])
+def test_saving_a_baseline_is_not_advised_while_a_user_is_unread(world, saved_by, checked_by):
+    world.run(f"sync check --save-baseline {world.folder}/keys.json", world.context(*saved_by))
+    keys = world.tokens.held[CLUSTER]
+    keys[0] = replace(keys[0], identity=keys[0].identity._replace(key_id=b"new"))
+    world.tokens.refused.add((CLUSTER, "payments"))
+    ran = world.run(f"sync check --baseline {world.folder}/keys.json", world.context(*checked_by))
+    assert "has another id" in ran.out
+    assert "--save-baseline" not in ran.err
+
+
 def test_no_baseline_is_saved_without_the_keys_of_a_refused_user(world):
     world.tokens.refused.add((CLUSTER, "payments"))
     assert world.run(f"sync check --save-baseline {world.folder}/keys.json", world.context("payments")).code == 3

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import click
 
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import ExitCode, Unreachable, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.fix import Fix
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import config_set
-from hsmctl.base.text_format import list_names
+from hsmctl.base.text_format import list_names, pluralize, short_label, user_names
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
@@ -368,7 +368,6 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
     Raises Unreachable if a replica or some keys could not be read, because the baseline would lack those keys.
     """
     report = result.report
-    # `kept` means that every key of the earlier baseline still exists without a known change.
     keys_changed = result.baseline is not None and (not result.baseline.kept or result.baseline.unread_users)
     if keys_changed and earlier_file and file.exists() and file.samefile(earlier_file):
         why = "because keys are missing, changed or not listed; to accept that, omit --baseline"
@@ -382,6 +381,25 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
     if report.unread_keys:
         raise Unreachable("--save-baseline", report.unread_keys[0], "try again when every key can be read")
     listed_at = min(inventory.taken_at for inventory in inventories_of(report.readings))
+    dropped = list(_dropped_keys(session, result, file))
     save_baseline(file, make_baseline(report.readings, listed_at))
+    for keys in dropped:
+        session.out.say(f"warning: {file} no longer has {keys}")
     if not keys_changed:
         session.connection.use(SyncChecks).accept_losses(result, str(file.resolve()))
+
+
+def _dropped_keys(session: Session, result: ComparisonResult, file: Path) -> Iterator[str]:
+    """Describe the keys that replacing this file would forget, although nothing explains their absence."""
+    if not file.is_file():
+        return
+    try:
+        replaced = load_baseline(file)
+    except HsmctlError:  # saving it anew is the cure for a damaged file
+        return
+    changes = session.connection.use(SyncChecks).compare_with_baseline(result, replaced)
+    if changes and changes.losses:
+        names = ", ".join(dict.fromkeys(short_label(str(loss.key.identity)) for loss in changes.losses))
+        yield f"{pluralize(len(changes.losses), 'missing key')} that hsmctl has no record of deleting: {names}"
+    if changes and changes.unread_users:
+        yield f"the keys of {user_names(changes.unread_users)}, which this check could not list"

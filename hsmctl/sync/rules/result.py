@@ -90,11 +90,11 @@ class ComparisonResult:
 
     @property
     def has_outdated_baseline(self) -> bool:
-        """Whether the baseline differs, but saving it anew would forget no loss."""
+        """Whether the baseline differs, and saving it anew would work and forget no loss."""
         changes = self.baseline
         if changes is None or changes.kept or changes.losses or changes.unread_users:
             return False
-        return self.has_whole_listings
+        return not (self.report.unreadable or self.report.unread_keys)
 
 
 SyncResult = EvidenceResult | ComparisonResult

@@ -1,6 +1,7 @@
 """A baseline matches keys one to one, and the journal explains only what hsmctl has done to that very key."""
 
 import json
+from cProfile import Profile
 from dataclasses import replace
 from datetime import timedelta
 
@@ -19,6 +20,7 @@ KEK = key("kek", digest=b"one")
 NAMESAKE = key("kek", digest=b"two")
 RENAMED = key("old", digest=b"one")
 BLANK = key("kek", digest=None)
+GENERIC_BLANK = replace(BLANK, key_type="GENERIC")
 RENAMED_BLANK = key("old", digest=None)
 
 
@@ -55,7 +57,8 @@ MATCHES = {
     "another class": ([KEK], [replace(KEK, identity=KEK.identity._replace(object_class=ObjectClass.PUBLIC))], ["lost"]),
     "no value": ([BLANK, BLANK], [BLANK, BLANK], []),
     "no value, one gone": ([BLANK, BLANK], [BLANK], ["lost"]),
-    "no value, another type": ([BLANK], [replace(BLANK, key_type="GENERIC")], ["lost"]),
+    "no value, another type": ([BLANK], [GENERIC_BLANK], ["lost"]),
+    "beside another type": ([KEK, GENERIC_BLANK], [GENERIC_BLANK], ["lost"]),
     "no value, another label": ([BLANK], [RENAMED_BLANK], ["lost"]),
 }
 
@@ -76,6 +79,8 @@ RECORDS = {
     "deleted": ([deletion(KEK)], "deleted"),
     "renamed and deleted": ([rename(KEK, RENAMED), deletion(RENAMED)], "deleted"),
     "by an earlier release": ([deletion(KEK, Replica(name="orders"))], "deleted"),
+    "by the name of the token": ([deletion(KEK, Replica(name=ORDERS.name))], "deleted"),
+    "from another token": ([deletion(KEK, Replica(name="safe"))], "lost"),
     "before the baseline": ([deletion(KEK, at=NOW - timedelta(seconds=1))], "lost"),
     "from a clone": ([deletion(KEK, replace(ORDERS, cluster_id="clone"))], "lost"),
     "its namesake": ([deletion(NAMESAKE)], "lost"),
@@ -107,6 +112,25 @@ def test_the_journal_follows_a_renamed_key_without_a_value():
 
 def test_a_rename_does_not_explain_a_later_replacement():
     assert fates([KEK], [key("old", digest=b"two")], rename(KEK, RENAMED)) == ["lost"]
+
+
+def test_a_namesake_that_only_another_user_sees_is_no_rename():
+    changes = replace(compare([BLANK], []), new_keys=compare([], [BLANK]).new_keys)
+    assert explain_losses(changes, [], [ORDERS], ["orders"]).losses
+
+
+@pytest.mark.parametrize(
+    "make_key", [lambda number: key(digest=b"%d" % number), lambda number: key(str(number))], ids=["label", "value"]
+)
+def test_the_work_grows_linearly_if_all_keys_share_something(make_key):
+    def count_calls(count):
+        before = list(map(make_key, range(count)))
+        after = list(map(make_key, range(count, 3 * count)))
+        with Profile() as profile:
+            fates(before, after, *map(deletion, reversed(before)))
+        return sum(function.callcount for function in profile.getstats())
+
+    assert count_calls(200) < 2.2 * count_calls(100)
 
 
 def test_an_earlier_file_with_one_entry_for_two_keys_misses_either(tmp_path):

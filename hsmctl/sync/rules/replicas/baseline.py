@@ -8,11 +8,12 @@ separately, so that the keys of one who cannot log in are not called missing.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
+from functools import cached_property
 from hashlib import sha256
 from itertools import chain, zip_longest
 from typing import NamedTuple
@@ -180,7 +181,7 @@ def changes_since(
     inventories = inventories_of(readings)
     keys_by_user = {baseline.user: baseline.keys, **baseline.further_keys}
     names_by_user = {user: _names_seen_by(user, inventories) for user in keys_by_user if user not in unlisted_users}
-    present = _PresentKeys(_join_listings(inventory.keys for inventory in inventories))
+    present = KeyPool(_join_listings(inventory.keys for inventory in inventories))
     unmatched = [(user, key) for user, keys in keys_by_user.items() for key in present.take_unchanged(keys)]
 
     differences = []
@@ -193,15 +194,16 @@ def changes_since(
         else:
             without_value.append((user, key))
 
-    not_compared = 0
+    lost = [
+        (user, key)
+        for user, key in without_value
+        if not (key.identity in names_by_user[user] and present.take_alike(key, [key.identity]))
+    ]
     loss_counts: Counter[BaselineKey] = Counter()
-    for user, key in without_value:
-        namesake = present.take_name(key) if key.identity in names_by_user[user] else None
-        if namesake and not key.differs_from(namesake):
-            not_compared += 1
-        else:
-            differences.append(BaselineDifference(key, is_replaced=bool(namesake), number=loss_counts[key]))
-            loss_counts[key] += 1
+    for user, key in lost:
+        is_replaced = key.identity in names_by_user[user] and present.take_name(key.identity) is not None
+        differences.append(BaselineDifference(key, is_replaced=is_replaced, number=loss_counts[key]))
+        loss_counts[key] += 1
 
     covered_names = set(chain.from_iterable(names_by_user.values()))
     further_keys = make_baseline(readings, baseline.taken_at).further_keys
@@ -209,24 +211,22 @@ def changes_since(
         taken_at=baseline.taken_at,
         differences=tuple(sorted(differences, key=_by_label)),
         new_keys=tuple(key for key in present.unmatched.elements() if key.identity in covered_names),
-        not_compared=not_compared,
+        not_compared=len(without_value) - len(lost),
         unread_users=tuple(user for user, keys in keys_by_user.items() if keys and user in unlisted_users),
         uncovered_users=tuple(user for user, keys in further_keys.items() if keys and user not in keys_by_user),
     )
 
 
-class _PresentKeys:
-    """Today's keys, from which each key of the baseline takes its match."""
+class KeyPool:
+    """Keys from which each key of a baseline takes its match, quickly even if thousands share a label or a value."""
 
     def __init__(self, keys: Iterable[BaselineKey]) -> None:
         self._counts = Counter(keys)
         self.unmatched = self._counts.copy()
-        self._by_name: dict[Identity, list[BaselineKey]] = defaultdict(list)
-        self._by_value: dict[Material, list[BaselineKey]] = defaultdict(list)
+        self._by_name_and_value: dict[tuple[Identity, Material], list[BaselineKey]] = defaultdict(list)
         for key in self._counts:
-            self._by_name[key.identity].append(key)
             for material in key.fingerprints:
-                self._by_value[material].append(key)
+                self._by_name_and_value[key.identity, material].append(key)
 
     def take_unchanged(self, keys: Iterable[BaselineKey]) -> list[BaselineKey]:
         """Match one user's keys by name and value, and return the rest.
@@ -236,8 +236,7 @@ class _PresentKeys:
         available = self._counts.copy()
         rest = []
         for key in keys:
-            unchanged = (same for same in self._with_value(key) if same.identity == key.identity)
-            if match := take_first(available, unchanged):
+            if match := _take_first(available, self._with_value(key, key.identity)):
                 self.unmatched[match] -= 1
             else:
                 rest.append(key)
@@ -245,19 +244,43 @@ class _PresentKeys:
 
     def take_value(self, key: BaselineKey) -> BaselineKey | None:
         """Take a key with the same value."""
-        return take_first(self.unmatched, self._with_value(key))
+        candidates = chain.from_iterable(map(self._one_of_each_form, key.fingerprints))
+        return _take_first(self.unmatched, filter(key.has_value_of, candidates))
 
-    def take_name(self, key: BaselineKey) -> BaselineKey | None:
-        """Take a key with the same name, preferring one that may be the same key."""
-        namesakes = [namesake for namesake in self._by_name[key.identity] if self.unmatched[namesake] > 0]
-        self._by_name[key.identity] = namesakes  # thousands of keys can have one label
-        return take_first(self.unmatched, sorted(namesakes, key=key.differs_from))
+    def take_alike(self, key: BaselineKey, names: Sequence[Identity]) -> BaselineKey | None:
+        """Take a key with one of these names that may be the same key, preferring one with its value."""
+        same = (other for name in names for other in self._with_value(key, name))
+        alike = (other for name in names for other in self._one_of_each_form(name) if not key.differs_from(other))
+        return _take_first(self.unmatched, chain(same, alike))
 
-    def _with_value(self, key: BaselineKey) -> list[BaselineKey]:
-        return [same for material in key.fingerprints for same in self._by_value[material] if key.has_value_of(same)]
+    def take_name(self, name: Identity) -> BaselineKey | None:
+        """Take any key with this name."""
+        return _take_first(self.unmatched, self._one_of_each_form(name))
+
+    def _with_value(self, key: BaselineKey, name: Identity) -> Iterator[BaselineKey]:
+        for material in key.fingerprints:
+            yield from filter(key.has_value_of, self._by_name_and_value[name, material])
+
+    def _one_of_each_form(self, name_or_value: Identity | Material) -> Iterator[BaselineKey]:
+        for queue in self._queues[name_or_value].values():
+            while queue and self.unmatched[queue[0]] <= 0:
+                queue.popleft()
+            if queue:
+                yield queue[0]
+
+    @cached_property
+    def _queues(self) -> Mapping[Identity | Material, Mapping[Hashable, deque[BaselineKey]]]:
+        """The unmatched keys of each name and each value, by *form*: all that decides what they can be compared to."""
+        queues: dict[Identity | Material, dict[Hashable, deque[BaselineKey]]] = defaultdict(lambda: defaultdict(deque))
+        for key in self.unmatched.elements():
+            form = key.identity.object_class, key.key_type, frozenset(map(_method, key.fingerprints))
+            queues[key.identity][form].append(key)
+            for material in key.fingerprints:
+                queues[material][form].append(key)
+        return queues
 
 
-def take_first(available: Counter[BaselineKey], candidates: Iterable[BaselineKey]) -> BaselineKey | None:
+def _take_first(available: Counter[BaselineKey], candidates: Iterable[BaselineKey]) -> BaselineKey | None:
     """Return the first candidate that is still available, and count it as taken."""
     for candidate in candidates:
         if available[candidate] > 0:
