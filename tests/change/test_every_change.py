@@ -86,6 +86,7 @@ OTHER_READERS = (
     "screens/state/journal_page.py",
     "screens/views/backups.py",
     "hsmctl/cluster/parked.py",
+    "hsmctl/status/unfinished.py",
     # No scene comes to them. They read no inputs of steps.
     "hsmctl/password/rotation.py: operations =",
     "hsmctl/password/rotation.py: for operation in",

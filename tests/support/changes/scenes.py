@@ -630,6 +630,7 @@ READING_SCENES = (
     Scene("status", (new_hsm_without_metrics,)),
     Scene("status", (without_hsms,)),
     Scene("sync check", (LAST_COPY,)),
+    Scene("sync check", (without_hsms,)),
     Scene("sync canary", (no_keys,)),
     Scene(f"cluster up restored --from-backup {BACKUP} --hsms 2 --switch-client damaged --dry-run"),
     Scene(UP, world=empty),

@@ -26,7 +26,9 @@ def allow_for_change(report: CoverageReport, cluster: Cluster, planned: PlannedC
     evidence = _without_hsms(report.evidence, planned.deleted_ids) if cluster.active_hsms else report.evidence
     if not (planned.suspends_service(cluster) and _lacks_only_service(evidence)):
         return judge(evidence)
-    failures = {level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL}
+    failures: dict[EvidenceLevel, str] = {
+        level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL
+    }
     evidence = replace(evidence, failures=failures, skipped_hosts=(), is_unserved=False, failed_logins={})
     return replace(judge(evidence), postponed_by=planned.says)
 
