@@ -43,7 +43,7 @@ def extensions_fault(certificate: x509.Certificate) -> str:
     try:
         list(certificate.extensions)
     except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        return f"{certificate.subject.rfc4514_string()} has a malformed extension, such as an empty list of names"
+        return f"{subject_of(certificate).rfc4514_string()} has a malformed extension, such as an empty list of names"
     return ""
 
 

@@ -71,10 +71,18 @@ def test_the_public_objects_of_another_user_stop_no_work_with_the_own_key(site):
     site.key("mac hook hook.crt --out hook.mac")
     site.key("verify hook hook.crt --signature hook.mac")
     site.key("rotate hook --rename-old hook-old")
-    for line in ("rename 'pkcs11:object=hook;type=cert' foreign", "delete foreign"):
+    for line in ("rename 'pkcs11:object=hook;type=cert' foreign", "delete 'pkcs11:object=foreign;type=cert'"):
         ran = site.key(line)
         assert "a certificate for a key of other" in ran.out + ran.err
     assert "foreign" not in site.key("cert list --crypto-user other").out
+
+
+@pytest.mark.parametrize("kind", ["ec", "rsa"])
+def test_a_label_or_filter_spares_the_certificate_of_another_user(site, kind):
+    name = site.plant_as("cloudhsm-cli", kind, f"shop-{kind}")
+    for line in (f"delete {name}", f"rename {name} mine", f"delete --filter '{name} class:certificate'"):
+        assert "it is for a key of" in site.key(f"{line} --crypto-user other", (ExitCode.CONFLICT,)).err
+    site.key(f"delete --filter '{name} class:certificate'")
 
 
 def test_creations_at_once_with_if_missing_make_one_pair(site):

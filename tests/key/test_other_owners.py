@@ -10,7 +10,7 @@ from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
-from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 
 def key_of(owner, number, label, object_class="secret-key", **fields):
@@ -239,6 +239,51 @@ def test_a_rotation_in_place_renames_the_certificate_of_the_old_key(world, tmp_p
         ran = run(world, tmp_path, f"key {line} --dry-run")
         assert ran.code == ExitCode.OK, ran.err
         assert "set label old of certificate signer" in ran.out
+
+
+@pytest.fixture
+def certified(world):
+    """The certificates `mine` and `theirs`, each with the id of a key, and `loose`, whose key is not visible."""
+    own = key_of("crypto_user", 5, "", "private-key", key_type="rsa")
+    foreign = key_of("billing", 6, "shop-pub", "public-key", key_type="rsa")
+    hold_keys(world, own, foreign)
+    world.tokens.held[CLUSTER] = [as_key(own), as_key(foreign)] + [
+        Key(identity=Identity(ObjectClass.CERTIFICATE, bytes([number]), label), key_type="")
+        for number, label in enumerate((b"mine", b"theirs", b"loose"), 5)
+    ]
+    return world
+
+
+@pytest.mark.parametrize(
+    "line", ["delete theirs", "delete mine theirs", "delete --filter theirs", "rename theirs new", "set theirs id=0a"]
+)
+def test_the_certificate_of_another_user_is_not_changed_by_its_label(certified, tmp_path, line):
+    ran = run(certified, tmp_path, f"key {line} --dry-run")
+    assert ran.code == ExitCode.CONFLICT
+    assert "it is for a key of billing" in ran.err
+
+
+def test_a_filter_deletes_no_certificate_of_another_user(certified, tmp_path):
+    ran = run(certified, tmp_path, "key delete --filter class:certificate --dry-run")
+    assert "certificate mine" in ran.out
+    assert "certificate theirs" not in ran.out
+    assert "leaves out the certificates for keys of billing: theirs" in ran.out
+
+
+@pytest.mark.parametrize(
+    ("name", "warning"),
+    [("loose", "whose key needs loose"), ("pkcs11:object=theirs;type=cert", "a certificate for a key of billing")],
+)
+def test_a_plan_warns_of_a_certificate_that_others_may_need(certified, tmp_path, name, warning):
+    ran = run(certified, tmp_path, f"key delete {name} --dry-run")
+    assert ran.code == ExitCode.OK
+    assert warning in ran.out
+
+
+def test_an_alias_gets_a_new_id_before_its_key(certified, tmp_path):
+    plan = run(certified, tmp_path, "key set mine id=0a --dry-run").out
+    assert plan.index("of certificate") < plan.index("of private-key")
+    assert "whose key" not in plan
 
 
 def test_deleting_a_private_key_names_the_certificate_that_stays(world, tmp_path):

@@ -13,7 +13,14 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from hsmctl.base.certificate_signatures import is_authority, is_issued_by, parse_certificates, weak_hash
+from hsmctl.base.certificate_signatures import (
+    is_authority,
+    is_issued_by,
+    issuer_of,
+    parse_certificates,
+    subject_of,
+    weak_hash,
+)
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError, reason
 from hsmctl.base.pem import read_certificates
@@ -50,7 +57,8 @@ class ClientCertificates:
         for link in chain:
             _check_key(link, path)
             if not any(is_issued_by(link, issuer) for issuer in chain):
-                why = f"its chain lacks {link.issuer.rfc4514_string()}, the issuer of {link.subject.rfc4514_string()}"
+                missing = issuer_of(link).rfc4514_string()
+                why = f"its chain lacks {missing}, the issuer of {subject_of(link).rfc4514_string()}"
                 raise UsageError(path, why, "put the whole chain into the file, in order up to the root")
         return text
 
@@ -84,7 +92,7 @@ class ClientCertificates:
             )
         for link in links:
             if link.not_valid_after_utc < until:
-                name = "it" if link == parsed_certificate else f"{link.subject.rfc4514_string()} in its chain"
+                name = "it" if link == parsed_certificate else f"{subject_of(link).rfc4514_string()} in its chain"
                 why = f"{name} expires {link.not_valid_after_utc:%Y-%m-%d}"
                 raise Conflict("client certificate", why, "issue a new certificate")
 
@@ -106,7 +114,7 @@ class ClientCertificates:
         if anchors is None:
             return ""
         if not anchor:
-            return f"no trust anchor vouches for its client certificate, issued by {leaf.issuer.rfc4514_string()}"
+            return f"no trust anchor vouches for its client certificate, issued by {issuer_of(leaf).rfc4514_string()}"
         if _expiry(anchor) < now:
             return ANCHOR_EXPIRED.format(_expiry(anchor))
         return ""

@@ -77,7 +77,9 @@ class AttributeSteps(Service):
             checks += (Precondition(what=what, holds=True, grade=Grade.INFERRED, why="it is not a CloudHSM"),)
         elif key_steps:
             key_steps, checks = self.use(ClusterAttributes).add_references(replica, key_steps, scope.bundle)
-            steps = (*key_steps, *certificate_steps)
+            # UNCONFIRMED: that CloudHSM changes a certificate's id. If it refuses, the key must keep the old one too.
+            sets_id = any("id" in attributes_of_inputs(step.inputs) for step in certificate_steps)
+            steps = (*certificate_steps, *key_steps) if sets_id else (*key_steps, *certificate_steps)
         return self.use(ChangePlanning).make_plan(title, scope, replica, steps, checks, warnings)
 
     @property

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, after_change
@@ -39,9 +38,6 @@ from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.replica import Replica
-
-if TYPE_CHECKING:
-    pass
 
 
 class ClusterAttributes(Service):

@@ -22,6 +22,7 @@ from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.key.changing.foreign_certificates import ForeignCertificates
 from hsmctl.key.changing.planning import (
     ChangePlanning,
     ChangeScope,
@@ -87,7 +88,9 @@ class KeyDeletion(Service):
             search.find_loose_certificates()
             self._find_other_unwrapper(search)
 
-        replica, token, keys, selected = self.use(ChangePlanning).select_keys(scope, choose, seconds, find_more)
+        found = self.use(ChangePlanning).select_keys(scope, choose, seconds, find_more)
+        found, certificate_warnings = self.use(ForeignCertificates).spare(found, scope.names, seconds)
+        replica, token, keys, selected = found
         deletion_checks = list(self._deletion_checks(selected, keys, token.identity, waiver_reason))
         name_for = plan_names(keys)
         sole_copies = self._sole_copies(scope, replica, selected, seconds)
@@ -120,7 +123,7 @@ class KeyDeletion(Service):
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
             *left_behind_warnings(selected, keys, "not deleted", partial(Command, "key delete", cluster=SAME_CLUSTER)),
-            self.use(ChangePlanning).foreign_certificates_warning(replica, selected, keys, seconds),
+            *certificate_warnings,
             _shared_keys_warning(reports),
         )
         return self.use(ChangePlanning).make_plan(

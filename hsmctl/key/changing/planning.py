@@ -16,7 +16,6 @@ from typing import NamedTuple
 from hsmctl.aws.cluster import Backup
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import HsmctlError, Interrupted, NotFound
-from hsmctl.base.text_format import list_names
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.connection import Service
@@ -33,7 +32,6 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.whole_key import whole_keys
 from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
@@ -84,21 +82,6 @@ class ChangePlanning(Service):
         If cloudhsm-cli names no owner, there is no check, and the HSM itself refuses the change.
         """
         return owner_checks(self.reports(replica, keys, seconds), self.connection.logins.get(replica).user.lower())
-
-    def foreign_certificates_warning(
-        self, replica: Replica, selected: Sequence[Key], keys: Sequence[Key], seconds: float
-    ) -> str:
-        """Name the other crypto users whose keys have selected certificates: CloudHSM lets anyone change those."""
-        certificates = {key for key in selected if key.is_certificate}
-        if not certificates:
-            return ""
-        certified = [whole.key for whole in whole_keys(keys) if certificates.intersection(whole.certificates)]
-        owners = {report.owner for report in self.reports(replica, certified, seconds) if report}
-        if others := owners - {"", self.connection.logins.get(replica).user.lower()}:
-            return (
-                f"this includes a certificate for a key of {list_names(sorted(others))}, whose applications may need it"
-            )
-        return ""
 
     def reports(self, replica: Replica, keys: Sequence[Key], seconds: float) -> Sequence[ReportedKey | None]:
         """Return cloudhsm-cli's report on each key, with its owners and the users that it is shared with.

@@ -12,6 +12,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.key.changing.attribute_step import AttributeSteps
+from hsmctl.key.changing.foreign_certificates import ForeignCertificates
 from hsmctl.key.changing.planning import (
     ChangePlanning,
     ChangeScope,
@@ -72,11 +73,13 @@ class KeyAttributes(Service):
             self.use(ChangePlanning).select_keys, find_more=lambda search: search.find_each(namesake_searches)
         )
         try:
-            replica, token, keys, selected = select(scope, choose, seconds)
+            found = select(scope, choose, seconds)
         except NoLibrary:
             user = self.connection.logins.get(scope.replicas[0]).user.lower()
             scope = replace(scope, replicas=(Replica.through_cli(scope.replicas[0].cluster_id, user),))
-            replica, token, keys, selected = select(scope, choose, seconds)
+            found = select(scope, choose, seconds)
+        found, certificate_warnings = self.use(ForeignCertificates).spare(found, scope.names, seconds)
+        replica, token, keys, selected = found
         if any(key.identity.object_class is not ObjectClass.CERTIFICATE for key in selected):
             self.use(AttributeSteps).check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
@@ -104,7 +107,7 @@ class KeyAttributes(Service):
             _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, selected),
             *_unchanged_parts_warnings(wanted, selected, keys),
-            self.use(ChangePlanning).foreign_certificates_warning(replica, selected, keys, seconds),
+            *certificate_warnings,
         )
         if isinstance(label := wanted.get("label"), bytes) and not all(key.is_certificate for key in changed):
             check_can_rename_to(replica, label)

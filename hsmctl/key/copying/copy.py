@@ -3,7 +3,7 @@
 The target generates an RSA key pair. The source wraps a new AES key with the pair's public key, and the key itself with
 the AES key; the target unwraps both. Original and copy then answer the same challenge, to prove that they are the same
 key. The temporary *transport keys* are written to the journal before they exist and deleted afterwards
-(`key.transport_keys`).
+(`key.creating.transport_keys`).
 
 The tokens, called the *ends* "from" and "to", are used one after the other, because they may share a PKCS#11 module.
 
