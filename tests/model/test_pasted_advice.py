@@ -72,3 +72,11 @@ def test_no_advice_destroys_a_later_last_copy(fault, setting, stage):
                 leave(scene.cluster, hsm_id)
             ran = scene.change(re.sub(r" --context \w+", "", lines[position]))
             assert scene.lost_items == [], f"{lines[position]}: {leave.__name__}\n{ran.err}"
+
+
+@pytest.mark.parametrize("stage", [added, interrupted])
+def test_without_a_last_copy_the_same_advice_deletes_the_hsm(stage):
+    with advised(lacks_key, "key store", stage) as (scene, lines):
+        for line in lines:
+            scene.change(line)
+        assert list(scene.cluster.former_hsms) == [scene.faulty], lines
