@@ -187,7 +187,7 @@ class KeyCopy(Service):
                 *label_checks,
                 *uncompared,
             ),
-            warnings=tuple(_not_copied_warnings(objects, source_content.keys, source, target)),
+            warnings=tuple(_not_copied_warnings(objects, source_content.keys, target_content.keys, source, target)),
         )
 
     def _has_copy(self, step: Step, original: Key, target: TokenContent, *, dry_run: bool) -> bool | None:
@@ -452,7 +452,7 @@ class KeyCopy(Service):
 
 
 def _not_copied_warnings(
-    objects: Sequence[Key], on_source: Sequence[Key], source: CopyEnd, target: CopyEnd
+    objects: Sequence[Key], on_source: Sequence[Key], on_target: Sequence[Key], source: CopyEnd, target: CopyEnd
 ) -> Iterator[str]:
     halves = other_halves(objects, on_source)
     for key in halves:
@@ -461,7 +461,10 @@ def _not_copied_warnings(
     if user := source.replica.user or target.replica.user:
         options["--crypto-user"] = user
     command = partial(Command, "key copy", cluster=None, options=options)
-    yield from left_behind_warnings(objects, on_source, "not copied", command, lambda part: part not in halves)
+    settled = {(key.identity, key.material) for key in (*halves, *on_target)}
+    yield from left_behind_warnings(
+        objects, on_source, "not copied", command, lambda part: (part.identity, part.material) not in settled
+    )
 
 
 def _target_of(step: Step) -> str:
