@@ -235,7 +235,8 @@ class OperationRun:
         """Ask for the secrets of a step that has guards, so that no prompt comes between those and its change."""
         if not self.playbook.impact(record.step):
             return
-        for secret in runner.secrets(record.step, self.operation.with_done(self._done)):
+        secrets = runner.secrets(record.step, self.operation.with_done(self._done))
+        for secret in sorted(secrets, key=lambda secret: secret.turn):
             began = self.clock.monotonic()
             secret.read()
             if self.clock.monotonic() - began > PROMPT_SECONDS:

@@ -65,3 +65,13 @@ def test_what_happens_during_a_prompt_refuses_the_change(line, kind, cause, refu
         ran = run(world, f"{line} {END}", Typist(hesitate))
     assert ran.code == ExitCode.CONFLICT, ran.err
     assert refusal in ran.err
+
+
+@pytest.mark.parametrize(
+    "line", ["user create bob --role admin", "user change-password ann", "user mfa enrol ann --key rsa.pem"]
+)
+def test_the_admins_password_is_asked_for_last(line, tmp_path):
+    prompts = []
+    with Scene(line).set_up(tmp_path / "world") as world:
+        run(world, f"{line} {END}", Typist(prompts.append))
+    assert [prompt.owner == "admin" for prompt in prompts] == [False, False, True]

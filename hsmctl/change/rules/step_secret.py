@@ -23,3 +23,5 @@ class StepSecret:
     """Logs in with it once; raises an error if that fails. It is called only for a secret that was typed."""
     is_new: bool = False
     """Whether the secret is being set. No login can then reveal a typing error, so it is asked for twice."""
+    turn: int = 0
+    """Orders the prompts of the command line, which scripts rely on: the admin's password and MFA key come last."""

@@ -118,10 +118,10 @@ class Admins(Service):
                 pass
 
         if access.admin_key:
-            yield StepSecret(read=partial(self._read_mfa_key, access))
+            yield StepSecret(read=partial(self._read_mfa_key, access), turn=2)
         source = self.connection.context_of(access.cluster_id).password_source(access.admin)
         if not access.admin_sink and not is_stored(source):
-            yield StepSecret(read=partial(self.password, access), test=log_in)
+            yield StepSecret(read=partial(self.password, access), test=log_in, turn=1)
 
     def key_secret(self, place: str) -> StepSecret:
         """Return the request for the passphrase or PIN that opens a key for MFA or approvals."""
