@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes, CertificatePublicKeyTypes
 from cryptography.x509.oid import NameOID
 
+from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.secret import Secret
@@ -62,12 +63,26 @@ def matching_key(authority: bytes, key: bytes, passphrase: Secret) -> _Key:
     Raises Denied if the passphrase is wrong, and Conflict if the key does not match, is not encrypted, or is neither
     RSA nor EC.
     """
+    issuer = x509.load_pem_x509_certificate(authority)
+    check_issuer_name(issuer)
     private_key = _decrypt_key(key, passphrase)
-    if private_key.public_key() != x509.load_pem_x509_certificate(authority).public_key():
+    if private_key.public_key() != issuer.public_key():
         raise Conflict(
             "the CA's files do not match", "the private key does not match the certificate", "restore both files"
         )
     return private_key
+
+
+def check_issuer_name(issuer: x509.Certificate) -> None:
+    """Raise Conflict if the CA's name cannot be written into a new certificate."""
+    try:
+        issuer.subject.public_bytes()
+    except ValueError as error:
+        raise Conflict(
+            f"cannot issue with the certificate {subject_of(issuer).rfc4514_string()}",
+            "its name is a T61String, which hsmctl cannot repeat byte for byte as the issuer",
+            "issue with OpenSSL, or have that certificate issued again in UTF-8",
+        ) from error
 
 
 def issue_certificate(

@@ -20,7 +20,14 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, parse_certificates, weak_hash
+from hsmctl.base.certificate_signatures import (
+    extensions_fault,
+    is_issued_by,
+    issuer_of,
+    parse_certificates,
+    subject_of,
+    weak_hash,
+)
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.connection import Connection
@@ -79,8 +86,8 @@ class CertificateChecker:
         if not isinstance(document, x509.Certificate):
             raise _refusal("it is a CSR, not a certificate")
         return CertificateSummary(
-            subject=document.subject.rfc4514_string(),
-            issuer=document.issuer.rfc4514_string(),
+            subject=subject_of(document).rfc4514_string(),
+            issuer=issuer_of(document).rfc4514_string(),
             sha256=self.fingerprint(certificate),
             expires=min(_expiry_dates(x509.load_pem_x509_certificates(certificate.encode()))),
         )
@@ -112,7 +119,8 @@ class CertificateChecker:
         chain = _parse_anchor_chain(anchor)
         if not any(is_issued_by(certificate, authority) for authority in chain):
             why = f"the signed certificate is not issued by {_subject_name(chain[0])} with the trust anchor's key"
-            fix = f"give the certificate of {certificate.issuer.rfc4514_string()} that signed it, with its whole chain"
+            issuer = issuer_of(certificate).rfc4514_string()
+            fix = f"give the certificate of {issuer} that signed it, with its whole chain"
             raise Conflict("wrong trust anchor", why, fix)
         _check_chain((certificate, *chain), moment)
         for authority in chain:
@@ -231,11 +239,11 @@ def _wrong_issuer_error(
 ) -> Conflict:
     issuer_name = "itself" if issued is issuer else _subject_name(issuer)
     why = f"{_subject_name(issued)} is not issued by {issuer_name}"
-    if any(certificate.subject == issued.issuer for certificate in chain):
+    if any(subject_of(certificate) == issuer_of(issued) for certificate in chain):
         return _refusal(why)
     return Conflict(
         "certificate refused",
-        f"{why}; the certificate of its issuer, {issued.issuer.rfc4514_string()}, is missing",
+        f"{why}; the certificate of its issuer, {issuer_of(issued).rfc4514_string()}, is missing",
         "put the whole chain into the CA's file: the CA that signs, every intermediate CA, and the root",
     )
 
@@ -275,7 +283,7 @@ def _public_key_der(document: x509.Certificate | x509.CertificateSigningRequest)
 
 
 def _subject_name(certificate: x509.Certificate) -> str:
-    return certificate.subject.rfc4514_string() or "a certificate without a name"
+    return subject_of(certificate).rfc4514_string() or "a certificate without a name"
 
 
 def _refusal(why: str) -> Conflict:

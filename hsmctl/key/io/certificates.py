@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.cluster.io.ca_signing import issue_certificate, parse_csr
+from hsmctl.cluster.io.ca_signing import check_issuer_name, issue_certificate, parse_csr
 from hsmctl.cluster.io.certificate_rules import check_anchor
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.subjects import parse_subject
@@ -187,6 +187,7 @@ def load_cluster_ca(public: bytes, anchor: str, now: datetime) -> x509.Certifica
         public: The public key of the CA's key on the token, as DER; empty if it is unknown.
     """
     issuer = check_anchor(anchor, now)
+    check_issuer_name(issuer)
     if public and serialization.load_der_public_key(public) != issuer.public_key():
         what = f"the CA certificate {subject_of(issuer).rfc4514_string()}"
         raise Conflict(what, "it does not match the CA's key", "give the certificate of this key")

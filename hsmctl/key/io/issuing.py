@@ -20,6 +20,7 @@ from hsmctl.base.certificate_signatures import extensions_fault, subject_of
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import printable
+from hsmctl.cluster.io.ca_signing import check_issuer_name
 from hsmctl.key.io.alternative_names import alternative_names, name_text
 from hsmctl.key.io.certificates import certificate_facts, certified_key, extension, key_usage, new_certificate
 from hsmctl.key.io.chains import CertificateChain, is_root
@@ -222,11 +223,7 @@ def _check_request(request: x509.CertificateSigningRequest) -> None:
 
 def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: datetime) -> None:
     what = f"cannot issue with the certificate {subject_of(issuer).rfc4514_string()}"
-    try:
-        issuer.subject.public_bytes()
-    except ValueError as error:
-        why = "its name is a T61String, which hsmctl cannot repeat byte for byte as the issuer"
-        raise Conflict(what, why, "issue with OpenSSL, or have that certificate issued again in UTF-8") from error
+    check_issuer_name(issuer)
     if fault := extensions_fault(issuer):
         raise Conflict(what, fault, "have that certificate issued again")
     constraints = extension(issuer, x509.BasicConstraints)
