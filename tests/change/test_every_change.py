@@ -175,7 +175,7 @@ def test_each_function_that_reads_fails_once(all_trials):
         ("cluster scale --to 0 --allow-outage parking", "safety_checks._key_counts"),
         ("cluster init run [empty]", "initialization._check_host_again"),
         ("key share data --with ann", "share._change_sharing"),
-        ("key rotate data --rename-old old", "cluster_attributes.set"),
+        ("key rotate data --rename-old old", "cli_attributes.set"),
         ("mtls enforce --allow-sources test", "mtls.act"),
         ("recovery clean [restoring]", "drill_removal._find_deletable_cluster"),
         ("user unlock ann: old password", "password_change.add_stored_password_check"),

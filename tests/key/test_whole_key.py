@@ -89,7 +89,7 @@ def test_a_rename_and_a_copy_say_how_to_include_the_certificate(site):
     site.plant_as("pkcs11-tool", "ec", "web")
     follow(site, site.key("rename web shop --pair"), "rename")
     follow(site, site.key("copy shop"), "copy")
-    assert "not copied" not in site.key("copy shop --if-missing --dry-run -o json").out
+    assert "certificate shop" not in site.key("copy shop --if-missing --dry-run -o json").out
     assert objects(site, "beta") == [("certificate", "shop"), ("private-key", "shop"), ("public-key", "shop")]
 
 
