@@ -172,7 +172,7 @@ class NetCollector(Service):
         if shared_answers is None:
             shared_answers = {}
         registered = self._registered_clients(ends.cluster)
-        ends = replace(ends, clients=tuple(client.with_links_of(registered) for client in ends.clients))
+        ends = replace(ends, clients=tuple(client.with_links_of(registered, ends.hsms) for client in ends.clients))
         collection = self._read(ends, selected_hsm, port, shared_answers)
         asked_names = {client.name for client in ends.clients}
         others = tuple(client for client in registered if client.name not in asked_names)

@@ -9,7 +9,7 @@ from support.net.connectivity import ask, finding, row, scenario
 from support.net.net_cli import data_of, net, world_of
 from support.net.network_cases import SITE
 from support.net.network_rows import attachment, route, transit_route, vpn
-from support.net.other_networks import SUMMARY, add_summary, add_vpc, admit
+from support.net.other_networks import SUMMARY, USERS, add_client_vpn, add_summary, add_vpc, admit
 from support.net.transit_rows import routes
 from support.world import ACCOUNT
 
@@ -76,6 +76,59 @@ def test_an_outdated_setting_hides_no_backup():
     ran = run(add_vpn(scenario("transit-vpn"), DOWN), "explain", links=("vpn-1", "vpn-old"))
     assert ran.code == 6
     assert "LINK_NOT_FOUND" in ran.out
+
+
+@BOTH_VERBS
+def test_an_outdated_setting_is_reported_with_the_command_that_corrects_it(verb):
+    assert "config set clients.dc.links" in run(hub(), verb, BRANCH, ("vpn-old",)).err
+
+
+@BOTH_VERBS
+@pytest.mark.parametrize(("tunnels", "static", "code"), [({}, False, 6), (DOWN, True, 6), ({}, True, 0)])
+def test_a_named_backup_counts_although_no_route_leads_to_it(verb, tunnels, static, code):
+    document = add_vpn(scenario("transit-vpn"), tunnels, static=static)
+    document["snapshot"]["TgwPropagations"]["tgw-rtb-1"].remove("att-2")
+    assert run(document, verb, links=("vpn-1", "vpn-2")).code == code
+    assert run(document, verb, links=("vpn-1",)).code == 0
+
+
+@BOTH_VERBS
+@pytest.mark.parametrize(("source", "code"), [(SITE, 0), ("192.168.0.0/17", 6)])
+def test_two_sites_in_one_range_are_not_each_others_backups(verb, source, code):
+    document = add_vpn(scenario("transit-vpn"), announces="192.168.128.0/17")
+    routes(document)[1]["DestinationCidrBlock"] = "192.168.0.0/17"
+    assert run(document, verb, source, ("vpn-1", "vpn-2")).code == code
+
+
+def test_a_range_that_includes_the_hsms_gives_its_links_to_no_part_of_it(tmp_path):
+    document = add_client_vpn(hub())
+    document["snapshot"]["ClientVpnAuthorizationRules"]["cvpn-1"].clear()
+    clients = (ClientEntry(name="company", source=SUMMARY, links=("vpn-dc",)),)
+    assert net(world_of(document), tmp_path, "explain", "--client", USERS, clients=clients).code == 1
+
+
+@pytest.mark.parametrize("branch", [{"static": True}, {"table": "tgw-rtb-2", "announces": BRANCH}])
+def test_a_named_link_gets_its_range_out_of_a_summary(branch):
+    assert "--transit-gateway-attachment-id att-2" in run(add_vpn(hub(), **branch), "explain", BRANCH, ("vpn-2",)).out
+
+
+def test_a_named_backup_of_direct_connect_gets_its_propagation():
+    document = add_vpn(scenario("transit-dx"))
+    row(document, "DxAssociations", "assoc-1")["allowedPrefixesToDirectConnectGateway"] = [{"cidr": "10.0.0.0/16"}]
+    document["snapshot"]["TgwPropagations"]["tgw-rtb-1"].remove("att-2")
+    assert "--transit-gateway-attachment-id att-2" in run(document, "explain", links=("dxvif-1", "vpn-2")).out
+
+
+def test_a_named_link_takes_no_range_that_another_site_announces_exactly():
+    ran = run(add_vpn(scenario("transit-vpn"), static=True), "explain", links=("vpn-2",))
+    assert "ec2 create-" not in ran.out
+
+
+def test_a_link_that_does_not_propagate_is_named_as_the_likely_cause():
+    document = add_vpn(scenario("transit-vpn"), static=True)
+    routes(document).pop()
+    document["snapshot"]["TgwPropagations"]["tgw-rtb-1"] = ["att-h"]
+    assert "behind vpn-1, whose routes are not propagated" in " ".join(run(document, "explain").out.split())
 
 
 @BOTH_VERBS

@@ -272,7 +272,11 @@ class ActiveFaults:
 
     def find(self, id_or_name: str) -> tuple[Fault, ...]:
         """Return the active faults with this id or name; raise Conflict if there is none."""
-        faults = tuple(fault for fault in self._faults if id_or_name in (fault.fault_id, fault.name))
+        faults = tuple(
+            fault
+            for fault in self._faults
+            if id_or_name in (fault.fault_id, fault.name, fault.name.removeprefix("net-"))
+        )
         if not faults:
             raise Conflict(f"no fault {id_or_name}", "no active fault has this id or name", "hsmctl lab fault list")
         return faults

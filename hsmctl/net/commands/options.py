@@ -181,7 +181,9 @@ def load_snapshot_file(net_options: NetOptions) -> LoadedInquiry:
     inquiry = load(read_json(net_options.file or Path()))
     if not net_options.typed_clients:
         return LoadedInquiry(inquiry=inquiry)
-    clients = tuple(parse_client_source(word).with_links_of(inquiry.clients) for word in net_options.typed_clients)
+    clients = tuple(
+        parse_client_source(word).with_links_of(inquiry.clients, inquiry.hsms) for word in net_options.typed_clients
+    )
     collected_names = {name for client in inquiry.clients for name in (client.name, client.plain_name)}
     other_names = [client.name for client in clients if client.name not in collected_names]
     warnings: tuple[str, ...] = ()

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.interface_roles import CLIENT_VPN_DESCRIPTION, InterfaceRole, role_of, service_description
@@ -230,11 +232,20 @@ class Client:
         """Return the client with one address that stands for it."""
         return replace(self, address=address)
 
-    def with_links_of(self, registered: Iterable[Client]) -> Client:
-        """Return the client with the links of the narrowest registered clients that include it."""
+    def with_links_of(self, registered: Iterable[Client], hsms: Iterable[Hsm]) -> Client:
+        """Return the client with the links of the narrowest registered clients that include it.
+
+        A range that also includes an HSM does not show that a part of it is on premises.
+        """
+        hsm_addresses = []
+        for hsm in hsms:
+            with suppress(ValueError):  # a new HSM has no address yet
+                hsm_addresses.append(Address.parse(hsm.address or ""))
         links_by_length: dict[int, set[str]] = {}
         for other in registered:
-            if self.range and other.range and other.range.covers(self.range):
+            if not (self.range and other.range and other.range.covers(self.range)):
+                continue
+            if other.range == self.range or not any(map(other.range.holds, hsm_addresses)):
                 links_by_length.setdefault(other.range.bits, set()).update(other.links)
         if not links_by_length:
             return self

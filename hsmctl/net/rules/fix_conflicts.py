@@ -100,6 +100,14 @@ def _taken_transit_route(
     loser = covering[0]
     if loser.state == "blackhole" and _lifts_quarantine(snapshot, loser.cidr, added, client_range):
         yield f"it would lift the blackhole route that {table_id} has for {loser.cidr}"
+    loser_kinds = {kind for _, kind, _ in loser.attachments}
+    added_kinds = {kind for _, kind, _ in added.attachments}
+    is_vpn_announcement = added.kind == "propagated" and added_kinds == {"vpn"}
+    if is_vpn_announcement and loser.cidr == cidr and loser_kinds == {"direct-connect-gateway"}:
+        return  # AWS still prefers Direct Connect
+    is_between_sites = loser_kinds | added_kinds <= {"vpn", "direct-connect-gateway"}
+    if is_between_sites and client_range and cidr.covers(client_range) and loser.cidr.bits < cidr.bits:
+        return  # the client's own link takes its range out of another site's summary
     for _, _, resource_id in loser.attachments:
         if resource_id in snapshot.vpcs:
             is_used = any(map(cidr.overlaps, snapshot.vpcs[resource_id].cidrs))

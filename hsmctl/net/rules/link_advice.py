@@ -26,7 +26,9 @@ def link_advice(client: Client, name: str, pairs: Sequence[PairResult], links: S
         name: The client's registered name; empty if it has none.
         doubt: A sentence about a place that could not be searched for the client.
     """
-    if client.links:
+    findings = (finding for pair in pairs for finding in pair.findings)
+    not_found = next((finding for finding in findings if finding.code is FindingCode.LINK_NOT_FOUND), None)
+    if client.links and not not_found:
         return ""
     site_links = [link for link in links if link.kind in (LinkKind.VPN_TUNNEL, LinkKind.DIRECT_CONNECT)]
     link_ids = {link.id for link in site_links}
@@ -36,7 +38,9 @@ def link_advice(client: Client, name: str, pairs: Sequence[PairResult], links: S
     is_unplaced = all(link.serves is not Serves.YES and link.state is not LinkState.DOWN for link in site_links)
     codes = {finding.code for pair in pairs for finding in pair.findings}
     value: str = NAMES
-    if FindingCode.LINK_SUMMARY_ROUTE in codes or (failing_ids and is_unplaced and not is_carried):
+    if not_found:
+        sentence = f"{not_found.sentence} If it is deleted"
+    elif FindingCode.LINK_SUMMARY_ROUTE in codes or (failing_ids and is_unplaced and not is_carried):
         sentence = "the routes do not show which VPNs or virtual interfaces lead there. To name them"
     elif codes & _UNCONNECTED and codes & _ROUTED_ELSEWHERE:
         sentence = "a VPC without a connection has these addresses. If the client is on premises, name its links"

@@ -19,6 +19,7 @@ from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.hidden_owners import unread_owner_finding
 from hsmctl.net.rules.missing_data import not_read_finding
+from hsmctl.net.rules.served_ranges import serves_other_part
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.vpn import Vpn
 
@@ -148,16 +149,20 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         return Located(None, (_client_not_found_finding(client),))
     hidden_vpc = hidden_vpc or snapshot.hidden_vpc_at(address)
     endpoint = Endpoint(name=client.name, address=address, hidden_vpc=hidden_vpc)
-    return Located(endpoint) if hidden_vpc else _locate_behind_links(snapshot, endpoint, client.links)
+    return Located(endpoint) if hidden_vpc else _locate_behind_links(snapshot, endpoint, client)
 
 
-def _locate_behind_links(snapshot: Snapshot, site: Endpoint, link_ids: tuple[str, ...]) -> Located:
+def _locate_behind_links(snapshot: Snapshot, site: Endpoint, client: Client) -> Located:
     """Give a site the links of its settings. An outdated list is ignored, because it could hide a new backup."""
     links: list[Vpn | VirtualInterface] = [*(snapshot.vpns or {}).values(), *(snapshot.virtual_interfaces or ())]
-    missing_ids = sorted(set(link_ids) - {link.id for link in links if link.state != "deleted"})
+    missing_ids = sorted(set(client.links) - {link.id for link in links if link.state != "deleted"})
     if not missing_ids:
-        return Located(replace(site, links=link_ids))
-    sentence = f"the client's setting links is ignored: no VPN or virtual interface {missing_ids[0]} was found."
+        # A range may include several sites, whose links are not each other's backups.
+        client_range = client.cidr or site.address.host
+        named = (link for link in links if link.id in client.links)
+        own_ids = tuple(link.id for link in named if not serves_other_part(snapshot, link, client_range, site.address))
+        return Located(replace(site, links=own_ids or client.links))
+    sentence = f"the client's setting links is ignored: {missing_ids[0]} is deleted or could not be read."
     fix = Command("net links", cluster=SAME_CLUSTER)
     finding = make_finding(FindingCode.LINK_NOT_FOUND, Direction.BOTH, sentence, evidence=missing_ids, fix=fix)
     return Located(site, (finding,))

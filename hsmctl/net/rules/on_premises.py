@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import (
@@ -37,7 +38,13 @@ from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
 from hsmctl.net.rules.served_ranges import Serves, attachment_prefixes, link_serves, propagated_prefixes
 from hsmctl.net.rules.snapshot import Snapshot
-from hsmctl.net.rules.transit_findings import check_state, no_route_finding, no_table_finding, silent_attachment_finding
+from hsmctl.net.rules.transit_findings import (
+    check_state,
+    no_route_finding,
+    no_table_finding,
+    not_propagated_finding,
+    silent_attachment_finding,
+)
 from hsmctl.net.rules.transit_gateway import (
     SITE_KINDS,
     UNMODELLED_SITE_KINDS,
@@ -71,6 +78,8 @@ class SiteGateway:
     """The attachments that a transit gateway could use instead."""
     fails_over: bool = True
     """Whether the gateway switches to a backup by itself; a static route stays with a link that is down."""
+    table_id: str = ""
+    """The transit gateway route table that leads replies here; empty if none does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,12 +218,19 @@ def gateways_for_fix(possible: Mapping[SiteGateway, SiteLinks]) -> list[SiteGate
     ]
 
 
-def likely_cause(possible: Mapping[SiteGateway, SiteLinks], site: Endpoint) -> str:
-    """Return a sentence on why a site has no route although no link is down; empty if that is not so."""
+def likely_cause(possible: Mapping[SiteGateway, SiteLinks], unpropagated_ids: Sequence[str] = ()) -> str:
+    """Return a sentence on why a site has no route although no link is down; empty if that is not so.
+
+    Args:
+        unpropagated_ids: The VPNs and Direct Connect gateways whose announcements cannot reach the route table.
+    """
     links = [link for checked in possible.values() for link in checked.links]
     if not links or any(link.is_down or link.serves is Serves.YES for link in links):
         return ""
-    return f"No link is known to serve {site.prefixes[0]}: its site probably does not announce that range."
+    cause = "its site does not announce the range, or a static route is missing"
+    if unpropagated_ids:
+        cause = f"it is behind {list_names(unpropagated_ids)}, whose routes are not propagated there, or {cause}"
+    return f"No link is known to serve the client. Probably {cause}."
 
 
 def check_gateway_links(
@@ -238,7 +254,25 @@ def check_gateway_links(
             links.append(replace(judged, findings=judged.findings + obstacles))
     gaps = tuple(gap for attachment in gateway.attachments for gap in _attachment_gaps(snapshot, attachment))
     backups = tuple(link for backup in gateway.backups for link in _backup_links(snapshot, backup, site, hsm))
+    if gateway.table_id and (other_ids := set(site.links) - {link.id for link in (*links, *backups)}):
+        backups += tuple(link for link in _failing_unrouted_links(snapshot, gateway, site, hsm) if link.id in other_ids)
     return SiteLinks(_relevant(links), gaps, backups, gateway.fails_over)
+
+
+def _failing_unrouted_links(
+    snapshot: Snapshot, routed: SiteGateway, site: Endpoint, hsm: Endpoint
+) -> Iterator[SiteLink]:
+    """Of the links that the replies' table has no way to, yield those that are down or should propagate to it."""
+    for other in site_gateways(snapshot, hsm.vpc_id):
+        should_take_over = routed.fails_over and other.gateway_id == routed.gateway_id
+        obstacles = tuple(
+            not_propagated_finding(routed.table_id, attachment.id, Direction.RETURN)
+            for attachment in other.attachments
+            if should_take_over and not has_static_routing(snapshot, attachment)
+        )
+        for link in check_gateway_links(snapshot, other, site, hsm).links:
+            if link.is_down or obstacles:
+                yield replace(link, findings=link.findings + obstacles)
 
 
 def _check_vgw_links(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpoint) -> SiteLinks:

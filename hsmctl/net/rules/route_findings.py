@@ -306,7 +306,7 @@ def _prepend_causes(path: PacketPath, table: RouteTable, finding: NetFinding) ->
     if obstacles:
         yield finding.with_fix_of(obstacles[0])
     elif finding.only_shows_details and not path.destination.vpc_id:
-        cause = likely_cause(path.possible_gateways(), path.destination)
+        cause = likely_cause(path.possible_gateways())
         yield replace(finding, sentence=f"{finding.sentence} {cause}".rstrip())
     else:
         yield finding

@@ -68,6 +68,16 @@ def _announces_only_others(snapshot: Snapshot, attachment: Attachment, address: 
     return any(not any(table.matches(address)) for table in tables)
 
 
+def serves_other_part(snapshot: Snapshot, link: Vpn | VirtualInterface, client_range: Cidr, address: Address) -> bool:
+    """Return whether a link has routes for a part of a client's range, but none for this address of it."""
+    resource_id = link.id if isinstance(link, Vpn) else link.gateway_id
+    prefixes = set(link.static_routes if isinstance(link, Vpn) else ())
+    for attachment in (snapshot.attachments or {}).values():
+        if attachment.resource_id == resource_id:
+            prefixes |= attachment_prefixes(snapshot, attachment.id)
+    return _by_prefixes([cidr for cidr in prefixes if cidr.overlaps(client_range)], address) is Serves.NO
+
+
 def attachment_prefixes(snapshot: Snapshot, attachment_id: str) -> set[Cidr]:
     """Return the prefixes that any route table of its transit gateway sends to an attachment."""
     tables = snapshot.transit_tables.values()

@@ -24,6 +24,7 @@ from hsmctl.net.rules.on_premises import (
     check_gateway_links,
     gateways_for_fix,
     has_static_routing,
+    is_isolated,
     likely_cause,
 )
 from hsmctl.net.rules.packet_path import PacketPath
@@ -341,7 +342,7 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
     table_id = path.steps[-1].id
     site = path.destination
     backups = backup_attachments(path.snapshot, gateway_id, table_id, route, site.address)
-    gateway = SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static")
+    gateway = SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static", table_id=table_id)
     if site.links and check_gateway_links(path.snapshot, gateway, site, path.flow.source).lead_elsewhere:
         causes = _why_no_route(path, gateway_id, table_id)
         path.add_findings(*(cause for cause in causes if cause.code is not FindingCode.TGW_NO_ROUTE))
@@ -377,14 +378,27 @@ def _why_no_route(path: PacketPath, gateway_id: str, table_id: str) -> Iterator[
         yield _no_route_to_vpc_finding(path, gateway_id, table_id)
         return
     yield from _site_outages(path)
-    sites = [site for site in gateways_for_fix(path.possible_gateways()) if site.gateway_id == gateway_id]
-    for attachment in (attachment for site in sites for attachment in site.attachments):
-        if not _propagates(path, table_id, attachment.id) and not has_static_routing(path.snapshot, attachment):
-            yield not_propagated_finding(table_id, attachment.id, path.direction)
+    possible = path.possible_gateways()
+    unpropagated = {
+        site: attachment
+        for site in possible
+        for attachment in site.attachments
+        if site.gateway_id == gateway_id
+        and not _propagates(path, table_id, attachment.id)
+        and not has_static_routing(path.snapshot, attachment)
+    }
+    for site in gateways_for_fix(possible):
+        if site in unpropagated:
+            yield not_propagated_finding(table_id, unpropagated[site].id, path.direction)
             return
+    suspect_ids = [
+        attachment.resource_id
+        for site, attachment in unpropagated.items()
+        if possible[site].serves is Serves.UNKNOWN and not is_isolated(path.snapshot, site, path.flow.source)
+    ]
     static_routes = new_routes(path, gateway_id, table_id)
     finding = no_route_finding(table_id, destination.address, static_routes, path.direction)
-    if not static_routes and (cause := likely_cause(path.possible_gateways(), destination)):
+    if not static_routes and (cause := likely_cause(possible, suspect_ids)):
         finding = replace(finding, sentence=f"{finding.sentence} {cause}")
     yield finding
 
@@ -465,7 +479,9 @@ def _unread_attachment_finding(path: PacketPath, gateway_id: str, attachment_id:
 def _misrouted_finding(path: PacketPath, gateway_id: str, route: TransitRoute) -> NetFinding:
     destination = path.destination
     table_id = path.steps[-1].id
-    narrower_routes = new_routes(path, gateway_id, table_id) if destination.vpc_id or destination.client_vpn else []
+    names_static_vpn = any(vpn.static for vpn in (path.snapshot.vpns or {}).values() if vpn.id in destination.links)
+    needs_route = destination.vpc_id or destination.client_vpn or names_static_vpn
+    narrower_routes = new_routes(path, gateway_id, table_id) if needs_route else []
     return wrong_attachment_finding(
         table_id, route, destination.vpc_id or destination.name, narrower_routes, path.direction
     )
