@@ -91,10 +91,9 @@ class PlaceSearch:
                         break
 
     def _choose_places(self, client: Client, client_range: Cidr, summary: Cidr, reply: PacketPath) -> None:
-        vpcs = list(self._vpcs)
         if client.cidr:  # a single address in a VPC of this account was found by its interface
-            vpcs += [_VpcPlace(vpc, self._ends.region, {}) for vpc in self._list_vpcs("", self._ends.region)]
-        for vpc, region, chain in vpcs:
+            self._choose_own_vpcs(client_range, summary)
+        for vpc, region, chain in self._vpcs:
             if is_better_place(vpc.cidrs, summary, client_range):
                 self.needed.add_vpc(vpc.id, region)
                 self._add_gateways(chain)
@@ -105,6 +104,27 @@ class PlaceSearch:
                 self.needed.add_transit_route_table(table_id, region)
                 self._add_gateways(chain)
                 self._add_routed_vpcs(routes, client_range, region)
+
+    def _choose_own_vpcs(self, client_range: Cidr, summary: Cidr) -> None:
+        """Search the account's VPCs. Every account has a default VPC, so that counts only if the range is in use."""
+        region = self._ends.region
+        rows = self._rows(NetworkKind.VPCS, "", region, SelectBy.ALL)
+        default_ids = [row.get("VpcId") for row in rows if row.get("IsDefault")]
+        for vpc in self._list_vpcs("", region):
+            if not is_better_place(vpc.cidrs, summary, client_range):
+                continue
+            if vpc.id not in default_ids or self._has_interface_in(vpc, client_range):
+                self.needed.add_vpc(vpc.id, region)
+
+    def _has_interface_in(self, vpc: Vpc, client_range: Cidr) -> bool:
+        region = self._ends.region
+        rows = self._rows(NetworkKind.SUBNETS, "", region, SelectBy.BY_VPC, vpc.id)
+        subnet_ids = sorted(read_snapshot({NetworkKind.SUBNETS: rows}).subnets)
+        if not subnet_ids:
+            return False
+        rows = self._rows(NetworkKind.INTERFACES, "", region, SelectBy.BY_SUBNET, *subnet_ids)
+        interfaces = read_snapshot({NetworkKind.INTERFACES: rows}).interfaces or {}
+        return any(interface.address_in(client_range) for interface in interfaces.values())
 
     def _add_routed_vpcs(self, routes: list[TransitRoute], client_range: Cidr, region: str) -> None:
         for route in routes:

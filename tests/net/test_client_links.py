@@ -45,6 +45,15 @@ def add_vpn(document, tunnels=(), *, table="tgw-rtb-1", announces="", static=Fal
     return document
 
 
+def hub_with_unattached_vpc(*more_sections):
+    document = hub()
+    other = add_vpc(scenario("same-vpc"), "10.50")["snapshot"]
+    other["RouteTables"][-1]["Routes"].pop()
+    for section in ("Vpcs", "Subnets", "RouteTables", "NetworkAcls", *more_sections):
+        document["snapshot"][section].append(other[section][-1])
+    return document
+
+
 def hub():
     return admit(add_summary(scenario("transit")), SUMMARY)
 
@@ -161,17 +170,25 @@ def test_a_summary_proves_nothing_for_a_branch_in_another_segment(verb, source, 
 
 @pytest.mark.parametrize(
     ("source", "links", "code"),
-    [("10.50.11.0/24", (), 1), (BRANCH, (), 1), (BRANCH, ("vpn-dc",), 0), ("10.48.0.0/12", (), 0)],
+    [
+        ("10.50.11.0/24", (), 1),
+        ("10.50.99.0/24", (), 0),
+        (BRANCH, (), 1),
+        (BRANCH, ("vpn-dc",), 0),
+        ("10.48.0.0/12", (), 0),
+    ],
 )
 def test_a_summary_proves_nothing_for_an_unattached_vpc(source, links, code):
-    document = hub()
-    other = add_vpc(scenario("same-vpc"), "10.50")["snapshot"]
-    other["RouteTables"][-1]["Routes"].pop()
-    for section in ("Vpcs", "Subnets", "RouteTables", "NetworkAcls"):
-        document["snapshot"][section].append(other[section][-1])
-    ran = run(document, "explain", source, links)
+    ran = run(hub_with_unattached_vpc(), "explain", source, links)
     assert ran.code == code
     assert ("config set clients.dc.links" in ran.err) == (code == 1)
+
+
+@pytest.mark.parametrize(("source", "code"), [("10.50.11.0/25", 1), ("10.50.11.128/25", 0)])
+def test_a_default_vpc_takes_only_a_range_that_it_uses(source, code):
+    document = hub_with_unattached_vpc("NetworkInterfaces", "SecurityGroups")
+    row(document, "Vpcs", "vpc-n")["IsDefault"] = True
+    assert run(document, "explain", source).code == code
 
 
 def explain_without_route(set_up, accounts):

@@ -108,7 +108,7 @@ OPERATIONS: Mapping[NetworkKind, AwsOperation] = {
         ask={SelectBy.BY_ID: _by_filters("vpc-id"), SelectBy.ALL: _request_all},
         kept=_fields("""VpcId OwnerId CidrBlockAssociationSet CidrBlock CidrBlockState Ipv6CidrBlockAssociationSet
             Ipv6CidrBlock Ipv6CidrBlockState State EncryptionControl Mode ResourceExclusions VpcPeering
-            VirtualPrivateGateway"""),
+            VirtualPrivateGateway IsDefault"""),
     ),
     NetworkKind.SUBNETS: AwsOperation(
         operation="DescribeSubnets",
