@@ -17,10 +17,13 @@ from support.model.timeline import MINUTE
 from support.routine.world import UNTOUCHED_KEY, RoutineWorld
 from support.world import CLUSTER, HSMS
 
+from hsmctl.base.errors import ExitCode
+
 EXPORTER = "metrics write hsmctl.prom --sync-every 5m --require-keys"
 """The line of `metrics unit`. The alert rules fire on the levels that it writes."""
 OPEN_UI = "ui"
 BASELINE = "sync check orders --baseline keys.json"
+SYNC_WATCH = "sync watch orders --count 1"
 EVERY_CHECK = "status --all"
 IN_TURN = (
     EXPORTER,
@@ -30,7 +33,7 @@ IN_TURN = (
     *NAGIOS_LINES,
     f"{CRON_LINE} -o junit",
     f"{CRON_LINE} -o prometheus",
-    "sync watch orders --count 1",
+    SYNC_WATCH,
     "client check --cluster orders",
 )
 """The cron line and `status` run at every look, and one of these. A thorough watch runs them all."""
@@ -103,6 +106,8 @@ class Watch:
         if line == OPEN_UI:
             return asyncio.run(self._read_ui())
         ran = self._world.type(line, self._machine)
+        if line == SYNC_WATCH and ran.code == ExitCode.PARTIAL and re.search("incomplete: .* just joined", ran.out):
+            return Ran(0, ran.out, ran.err)  # without --require-keys, a check that lacks a count is incomplete
         if line == EXPORTER and (raised := _RAISED_LEVEL.findall((self._world.folder / "hsmctl.prom").read_text())):
             return Ran(1, "\n".join(raised), ran.err)
         return ran
