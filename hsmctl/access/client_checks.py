@@ -228,6 +228,8 @@ class ClientChecks(Service):
                 sentences.setdefault(addresses_subject, [])
                 if finding.component == "cli" and finding.level is FindingLevel.WARN:
                     sentences[addresses_subject].append(outdated_addresses_message(host, finding.says))
+        if any(finding.is_pending and finding.component == "cli" for finding in findings):
+            sentences.pop(addresses_subject, None)  # what was not judged closes no problem
         serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
         is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):

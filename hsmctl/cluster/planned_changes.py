@@ -25,6 +25,5 @@ class PlannedChanges(Service):
         except HsmctlError as error:
             _logger.info("the running operations were not read: %s", error)
             return None
-        return find_planned_change(
-            cluster, [operation for operation in operations if operation not in interrupted], began
-        )
+        uninterrupted = [operation for operation in operations if operation not in interrupted]
+        return find_planned_change(cluster, uninterrupted, began, self.connection.context_of(cluster).min_hsms)

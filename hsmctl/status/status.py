@@ -205,10 +205,11 @@ class StatusChecks(Service):
         drills = shared_facts.pop("drills")
         statuses = []
         for cluster in clusters:
+            size = intended_size(self.connection.context_of(cluster))
             facts = Facts(
                 cluster=cluster,
                 at=now,
-                size=intended_size(self.connection.context_of(cluster)),
+                size=size,
                 section=own_section(self.context, cluster, lambda: clusters),
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -219,7 +220,9 @@ class StatusChecks(Service):
                 open_operations=_operations_of(cluster.cluster_id, journal),
                 failed_checks=_failed_checks(journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
-                planned=find_planned_change(cluster, value_or(journal, _Journal((), {})).uninterrupted, now),
+                planned=find_planned_change(
+                    cluster, value_or(journal, _Journal((), {})).uninterrupted, now, size.min_hsms
+                ),
                 client_hosts=client_host_names(self.connection.context_of(cluster)),
                 has_client_hosts=has_client_host(self.connection.context_of(cluster)),
                 is_only_counted=is_only_counted(self.connection.context_of(cluster)),

@@ -189,3 +189,36 @@ def test_a_cluster_that_is_being_deleted_needs_no_further_check(world):
     world.type(CRON_LINE)
     world.plane.delete_cluster(CLUSTER)
     assert world.type("status").code == ExitCode.OK
+
+
+def test_a_planned_size_asks_for_no_further_hsm(world):
+    ran = during(world, PARK, one_is_active, lambda: world.clock.sleep(10 * MINUTE), "status")
+    assert "next: hsmctl operation show" in ran.out
+    assert "hsm add" not in ran.out
+
+
+def test_a_check_of_hosts_says_that_it_has_not_judged_them(world):
+    ran = during(world, PARK, one_is_active, "client check --cluster orders")
+    assert "Checked app1, app2 only in part" in ran.out
+    assert "Key operations are possible" not in ran.out
+
+
+def test_addresses_that_are_not_judged_close_no_problem(world):
+    world.clients.hosts["app2"] = world.clients.hosts["app2"][1:]
+    world.type("status --all", "monitor")
+    during(world, REMOVAL, hosts_are_updated, "status --all")
+    assert "app2" in world.type("status", "monitor").out
+
+
+@pytest.mark.parametrize("earlier", [(), (PARK, UNPARK)])
+def test_an_outage_does_not_become_planned_with_its_first_new_hsm(world, earlier):
+    for line in earlier:
+        perform(world, line)
+    delete_outside(world, *(hsm.hsm_id for hsm in world.orders.hsms))
+    assert during(world, UNPARK, one_is_active, "status --all").code == ExitCode.NO
+
+
+def test_a_cluster_that_another_tool_has_parked_comes_up_quietly(world):
+    perform(world, MAY_BE_PARKED)
+    delete_outside(world, *HSMS)
+    assert during(world, UNPARK, one_is_active, "status --all").code == ExitCode.OK

@@ -95,6 +95,8 @@ class ClientCheck:
     """What the last sync check of the cluster found, with its age."""
     key_operations: tuple[KeyOperations, ...] = ()
     """For each host that was read. Applications do not need them, so they count only in a context without AWS."""
+    pending: tuple[str, ...] = ()
+    """The hosts that were judged only in part, because an operation is changing the HSMs."""
 
 
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
@@ -126,6 +128,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
     target = _select_cluster(session, cluster)
     rows: list[ClientFindingRow] = []
     checked_subjects: set[Subject] = set()
+    pending_hosts = []
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, seconds_left())
     for name, outcome in connection.use(ClientChecks).check(target, names, seconds=seconds, connect=True):
@@ -135,6 +138,8 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
             # These aspects of the host are reported here, so `other_findings` omits stored problems about them.
             checked_subjects |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
             rows += map(_finding_row, outcome.value)
+            if any(finding.is_pending for finding in outcome.value):
+                pending_hosts.append(name)
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked_subjects]
     document = ClientCheck(
@@ -142,6 +147,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         hosts=len(names),
         unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
+        pending=tuple(sorted(pending_hosts, key=names.index)),
         sync_check=other_findings(session, target, checked_subjects),
         key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, seconds_left()), target.cluster_id),
     )
@@ -484,8 +490,11 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     if untested_hosts:
         names = ", ".join(untested_hosts)
         yield f"Skipped the connection test on {names} (needs cloudhsm-cli and an initialized, ACTIVE HSM)"
+    if document.pending:
+        yield f"Checked {list_names(document.pending)} only in part, because an operation is changing the HSMs"
     failing_hosts = {row.host for row in document.findings if row.level == FindingLevel.BAD}
-    key_operations = [result for result in document.key_operations if result.host not in failing_hosts]
+    doubtful_hosts = failing_hosts.union(document.pending)
+    key_operations = [result for result in document.key_operations if result.host not in doubtful_hosts]
     if failing_hosts and not page.wide:
         key_operations = [result for result in key_operations if not result.possible]
     yield from _key_operations_lines(key_operations)

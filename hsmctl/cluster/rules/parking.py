@@ -175,6 +175,12 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
     return "its addresses are valid" if address_sets else ""
 
 
+def was_left_parked(cluster: Cluster, operations: Sequence[Operation]) -> bool:
+    """Return whether one of these operations parked the cluster, and no later one created an HSM."""
+    parking, later_operations = _last_parking(cluster, operations)
+    return parking is not None and not _creations(later_operations)
+
+
 def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
     """Return the last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
     on_cluster = [operation for operation in operations if operation.plan.cluster_id == cluster.cluster_id]

@@ -13,15 +13,19 @@ from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.backup import was_restored_within
 from hsmctl.cluster.rules.client_ownership import ClusterAddresses
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
+from hsmctl.cluster.rules.parking import was_left_parked
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import expected_addresses
 from hsmctl.host.rules.serving import hsm_addresses
 
 LONGEST_STEP = timedelta(hours=1)
 """An operation that has written no record for longer explains nothing."""
+FIRST_HSMS = timedelta(hours=1)
+"""The time that a restored cluster gets for its first HSMs."""
 _NOUNS = ("cluster", "cluster up")
 """The plans that change the HSMs of their own target. A restore test has the same steps for another cluster."""
 _HOST_UPDATES = ("update-clients", "set-up-client", "set-up-other-client")
@@ -35,6 +39,8 @@ class PlannedChange:
     operation: Operation
     steps_left: tuple[Step, ...]
     """The steps that may not have been done when the check began."""
+    was_parked: bool
+    """Whether the settings or the journal allowed the cluster to have no HSM before it."""
 
     @property
     def says(self) -> str:
@@ -103,10 +109,12 @@ class PlannedChange:
         return ClusterAddresses.of(self.operation.plan.steps[-1].inputs).cluster_addresses
 
     def _brings_up(self, cluster: Cluster) -> bool:
-        """Return whether the cluster served no client before: it was not activated, or had no HSM."""
+        """Return whether the cluster served no client before: it was not activated, or had no HSM on purpose."""
         if any(step.action == ClusterAction.ACTIVATE for step in self.operation.plan.steps):
             return True
-        if self._earlier_addresses:
+        started_at = self.operation.started_at
+        is_new = not cluster.state.in_service or (started_at and was_restored_within(cluster, started_at, FIRST_HSMS))
+        if self._earlier_addresses or not (self.was_parked or self.creates_cluster or is_new):
             return False
         return {hsm.hsm_id for hsm in existing_hsms(cluster)} <= self._new_ids(cluster)
 
@@ -138,7 +146,9 @@ class PlannedChange:
         return addresses.union(expected_addresses(changing_hsms, configured))
 
 
-def find_planned_change(cluster: Cluster, operations: Sequence[Operation], began: datetime) -> PlannedChange | None:
+def find_planned_change(
+    cluster: Cluster, operations: Sequence[Operation], began: datetime, min_hsms: int | None
+) -> PlannedChange | None:
     """Return the change of the cluster's HSMs that was running during a check, if there is one.
 
     Args:
@@ -153,10 +163,11 @@ def find_planned_change(cluster: Cluster, operations: Sequence[Operation], began
             continue
         if abs(began - operation.updated_at) > LONGEST_STEP or not (_creations(steps) or hsm_deletions(steps)):
             continue
+        was_parked = min_hsms == 0 or was_left_parked(cluster, operations[: operations.index(operation)])
         if operation.updated_at > began and operation.state in (OperationState.OPEN, OperationState.FINISHED):
-            return PlannedChange(operation, steps)
+            return PlannedChange(operation, steps, was_parked)
         if operation.state is OperationState.OPEN:
-            return PlannedChange(operation, tuple(record.step for record in operation.left))
+            return PlannedChange(operation, tuple(record.step for record in operation.left), was_parked)
     return None
 
 

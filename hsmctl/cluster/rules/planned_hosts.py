@@ -36,6 +36,7 @@ def with_planned_change(
     def excuse(finding: ClientFinding) -> ClientFinding:
         if finding.level is FindingLevel.OK or (finding.component, finding.what) not in explained:
             return finding
-        return replace(finding, level=FindingLevel.OK, says=f"not judged, because {planned.says}", fix="")
+        says = f"not judged, because {planned.says}"
+        return replace(finding, level=FindingLevel.OK, says=says, fix="", is_pending=True)
 
     return tuple(map(excuse, findings))

@@ -185,6 +185,8 @@ class ClientFinding(Finding):
     component: str
     unhealthy_hsms: tuple[str, ...] = ()
     """The HSMs whose failure explains why the host is not connected to all."""
+    is_pending: bool = False
+    """Whether it was not judged, because a running operation explains it. Its level is OK."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

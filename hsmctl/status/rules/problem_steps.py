@@ -137,6 +137,8 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
     """
     if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
         return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
+    if problem.cause is Cause.TOO_FEW and problem.severity is StatusSeverity.PENDING and facts.planned:
+        return changing_cluster_steps(situation)  # the running operation decides the size
     if problem.cause is Cause.TOO_FEW:
         return changing_cluster_steps(situation) or size_steps(situation, facts.size, facts.section)
     is_degraded = problem.topic is StatusTopic.STATE and problem.cause is Cause.STATE and situation.failed_hsms

@@ -25,13 +25,11 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.backup import was_restored_within
-from hsmctl.cluster.rules.planned_change import PlannedChange
+from hsmctl.cluster.rules.planned_change import FIRST_HSMS, PlannedChange
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 
-_FIRST_HSMS = timedelta(hours=1)
-"""The time that a restored cluster gets for its first HSMs."""
 _FIRST_BACKUP = timedelta(hours=1)
 """The time that a cluster's first backup gets to become ready."""
 
@@ -76,7 +74,9 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
                 ),
             )
         elif facts.planned and _is_planned(problem, facts.planned, facts):
-            yield replace(problem, severity=StatusSeverity.PENDING, says=f"{problem.brief} while {facts.planned.says}")
+            says = f"{problem.brief} while {facts.planned.says}"
+            show = Fix(command=Command("operation show", facts.planned.operation.operation_id, cluster=None))
+            yield replace(problem, severity=StatusSeverity.PENDING, says=says, remedy=Remedy(suggestion=show))
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
         elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
@@ -113,7 +113,7 @@ def _awaits_first_hsms(facts: Facts) -> bool:
 
     A cluster with HSMs counts if at least one is being created and all others are ACTIVE.
     """
-    if not was_restored_within(facts.cluster, facts.at, _FIRST_HSMS):
+    if not was_restored_within(facts.cluster, facts.at, FIRST_HSMS):
         return False
     if not facts.cluster.hsms:
         if facts.backups is None:
