@@ -32,7 +32,8 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Observation, StoredFinding, Topic
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.evidence_check import EvidenceChecks
@@ -148,12 +149,16 @@ class RemovalCheck(Service):
         situation = replace(situation, unhealthy=failed_ids, key_counts=key_counts)
         if not self.reads_keys(cluster) and not situation.were_keys_checked(situation.remaining_hsms((hsm.hsm_id,))):
             failure = failure or "hsmctl has no stored login, and no sync check has covered the other HSMs"
-        return RepairGuard(
+        guard = RepairGuard(
             faulty=FaultyHsm(hsm, situation),
             risks=replace(risks, failure=failure),
             evidence=report.evidence,
             free_users=free_users,
         )
+        if guard.is_silent and free_users and not is_preview:
+            note = guard.last_counts().observation(hsm.hsm_id, situation.now)
+            remember(self.connection.history, cluster.cluster_id, Memory(), [note])
+        return guard
 
     def failed_ids(self, cluster: Cluster, faulty: Hsm) -> set[str]:
         """Return the HSMs with keys that AWS reports as DEGRADED or unhealthy; raise if it is unknown for `faulty`."""

@@ -126,14 +126,69 @@ def test_the_first_advice_leads_to_a_healthy_cluster(fault, setting):
         assert status.code == ExitCode.OK, status.out
 
 
-def test_the_only_hsm_is_replaced_without_an_override(incident):
+def delete_the_others(incident):
     incident.cluster.join = incident.join_from_any_hsm
     for hsm_id in incident.others:
         incident.cloud.start_deletion(incident.cluster.cluster_id, hsm_id)
     incident.sleep(HOUR)
+
+
+@pytest.mark.parametrize("age", [0, 3 * DAY])
+def test_the_only_hsm_is_replaced_without_an_override(incident, age):
+    delete_the_others(incident)
     incident.die()
+    incident.sleep(age)
     ran = incident.repair()
     assert ran.code == ExitCode.OK, ran.err
+
+
+def test_the_only_hsm_stays_if_its_backup_lacks_a_key(incident):
+    def join_from_an_old_backup(hsm_id):
+        incident.join_from_any_hsm(hsm_id)
+        incident.cluster.lose("kek-2", [hsm_id])
+
+    delete_the_others(incident)
+    incident.cluster.join = join_from_an_old_backup
+    incident.die()
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_the_advice_buys_no_second_hsm_for_a_dead_one_that_must_stay(incident):
+    for zone in ("eu-central-1b", "eu-central-1c"):
+        incident.cloud.add_hsm(incident.cluster.cluster_id, zone)
+    incident.sleep(HOUR)
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.repair()
+    incident.sleep(3 * DAY)
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    assert incident.advice()[0].startswith("sync evidence")
+
+
+@pytest.mark.parametrize(("was_tried", "why"), [(True, "would destroy 1 key"), (False, "counted before the failure")])
+def test_a_surplus_outlasts_the_hsms_that_showed_it(incident, was_tried, why):
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
+    if was_tried:
+        incident.repair()
+    for zone in ("eu-central-1b", "eu-central-1c"):
+        incident.cloud.add_hsm(incident.cluster.cluster_id, zone)
+    incident.sleep(HOUR)
+    delete_the_others(incident)
+    incident.assert_stopped(incident.repair(), why, bought=1)
+
+
+def test_a_missing_key_hides_no_last_copy_on_a_dead_hsm_that_was_never_read(incident):
+    incident.lose_key()
+    incident.sleep(HOUR)
+    incident.run("sync check orders")
+    incident.cluster.create_key(incident.faulty, "cu_ops")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "yet last counted as many", bought=1)
 
 
 def test_a_healthy_hsm_is_refused(incident):
@@ -262,12 +317,15 @@ def test_the_surplus_of_a_dead_hsm_never_ages_and_stops_only_the_deletion(incide
     incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
     incident.sleep(age)
     incident.assert_stopped(incident.repair(), why, bought=1)
+    assert not any("--repair" in line for line in incident.advice())
+    assert incident.advice("status orders")[0].startswith("sync evidence")
 
 
 def test_a_dead_hsm_that_was_behind_stays_while_keys_are_unlisted(beside_kms):
     beside_kms.lose_key()
     beside_kms.die()
     beside_kms.assert_stopped(beside_kms.repair(), "has already missed a key", bought=1)
+    assert beside_kms.advice()[0].startswith("sync evidence")
 
 
 def test_the_override_keeps_its_meaning(beside_kms):
@@ -510,6 +568,8 @@ def test_each_single_command_has_a_next_step_and_is_not_advised_again(incident, 
         (check,) = incident.advice(line)
         assert incident.advice(check) == [repair]
     assert (tmp_path / "case-2.json").exists()
+    incident.run("hsm add orders --zone eu-central-1a")
+    assert incident.advice("status orders") == [repair]
 
 
 def test_a_script_finds_every_action(incident):

@@ -50,6 +50,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
 from hsmctl.sync.rules.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.last_counts import noted_counts
 from hsmctl.sync.rules.situation import Purchase, Situation
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys, owner_names
@@ -595,7 +596,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     remaining_ids = {other.hsm_id for other in remaining_hsms}
     bought_ids = replacement_ids(hsm, situation)
     has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
-    is_replaced = has_enough_hsms and bool(bought_ids & remaining_ids)
+    repair_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.replaces == hsm.hsm_id}
+    is_replaced = has_enough_hsms and bool((bought_ids | repair_ids) & remaining_ids)
     add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
     if bought_ids & remaining_ids and not add.done:
         for other in situation.failed_hsms:
@@ -606,9 +608,13 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
     keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
-    if keys_at_risk or situation.counts_most_keys(leaving_ids):
-        why = f"{hsm.hsm_id} may hold the last copy of a key, so do not remove it."
+    last_counts = noted_counts(situation.observations, hsm.hsm_id, situation.now - RECENT)
+    if keys_at_risk or last_counts.is_at_risk or situation.counts_most_keys(leaving_ids):
+        kind = "user" if last_counts.extra_users else "key"
+        why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it."
         return _mark_due(add, check, _support_step(situation, why))
+    if situation.unlisted_owners and last_counts.needs_listing:
+        return _mark_due(add, check, _listing_step(situation, leaving_ids))
     if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
         do_counts_agree = situation.unlisted_counts(leaving_ids).agree
         if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
@@ -741,7 +747,8 @@ def _support_step(situation: Situation, why: str = "") -> NextStep:
 
 def _optional_support_step(situation: Situation) -> NextStep:
     """Return the alternative to a repair, which is offered until the evidence is written."""
-    return replace(_support_step(situation), done=bool(situation.evidence_file), due=not situation.evidence_file)
+    is_written = situation.evidence_note is not None
+    return replace(_support_step(situation), done=is_written, due=not is_written)
 
 
 def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:

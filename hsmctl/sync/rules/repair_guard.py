@@ -14,16 +14,17 @@ from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
 
-from hsmctl.aws.metrics import Samples
+from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.command import Command
 from hsmctl.base.conveniences import ORDINARY
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import LIMIT
-from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.observation import RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, some_hsms
 from hsmctl.sync.rules.faulty_hsm import FaultyHsm
@@ -38,6 +39,7 @@ from hsmctl.sync.rules.last_copy import (
     uneven_copies,
     unlisted_owners,
 )
+from hsmctl.sync.rules.last_counts import LastCounts, noted_counts
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys
 
@@ -120,12 +122,24 @@ class RepairGuard:
 
     def may_pass_later(self, terms: RepairTerms) -> bool:
         """Return whether a refusal may be due only to the few counts that a new HSM has."""
-        if self.risks.failure or self.is_silent or self._new_ids(terms) & self._lacking_ids(terms):
+        if self.risks.failure or self._new_ids(terms) & self._lacking_ids(terms):
             return False
+        if self.is_silent:
+            return self._awaits_first_counts
         if self.risks.obstacle:
             return self.evidence.sees_every_key and self._is_unverified(terms)
         is_listed_key_at_risk = any(not copy.is_unlisted for copy in self.risks.copies)
         return self._unlisted.smallest > 1 and not self._unlisted.surplus and not is_listed_key_at_risk
+
+    def last_counts(self) -> LastCounts:
+        """Return what to remember of a silent HSM."""
+        cannot_compare = bool(self._why_not_compared()) and not self._awaits_first_counts
+        return LastCounts(
+            extra_keys=self._extra_keys,
+            extra_users=self._extra_users,
+            is_at_risk=bool(self._extra_keys or self._extra_users) or self._has_unexplained_count or cannot_compare,
+            needs_listing=self._totals.is_behind and not self._counts_kms_keys,
+        )
 
     def rests_on_counts_before(self, moment: datetime) -> bool:
         """Return whether some keys were only counted, and a loss just before `moment` would not show yet."""
@@ -177,31 +191,86 @@ class RepairGuard:
             return _compare_last_counts(problems, samples, self._hsm_id, self._staying_ids)
         return compare_unlisted(problems, samples, (self._hsm_id,), self._staying_ids, self.faulty.situation.now)
 
+    @cached_property
+    def _counted_alone_at(self) -> datetime | None:
+        """The time of a silent HSM's last count, if no HSM that stays was counted then."""
+        counts = self.faulty.situation.key_counts
+        if not self.is_silent or not counts.get(self._hsm_id):
+            return None
+        moment = counts[self._hsm_id][-1].at
+        if any(_was_counted_at(counts.get(hsm_id, ()), moment) for hsm_id in self._staying_ids):
+            return None
+        return moment
+
+    @property
+    def _awaits_first_counts(self) -> bool:
+        counts = self.faulty.situation.key_counts
+        return bool(self._counted_alone_at and self._staying_ids) and not any(map(counts.get, self._staying_ids))
+
+    @cached_property
+    def _earlier_comparison(self) -> LastCounts:
+        """What an earlier repair has found, if that comparison cannot be repeated."""
+        if self._counted_alone_at is None:
+            return LastCounts()
+        return noted_counts(self.faulty.situation.observations, self._hsm_id, self._counted_alone_at)
+
+    @property
+    def _extra_keys(self) -> int:
+        surplus = max(self._totals.surplus.get(self._hsm_id, 0), self._earlier_comparison.extra_keys)
+        if self._owners is not None or self.is_silent:
+            return max(surplus, self._unlisted.surplus.get(self._hsm_id, 0))
+        return surplus
+
+    @property
+    def _extra_users(self) -> int:
+        users = {
+            counted_id: [replace(sample, value=-sample.value) for sample in samples]
+            for counted_id, samples in self.free_users.items()
+        }
+        return max(self._compare(users, ()).surplus.get(self._hsm_id, 0), self._earlier_comparison.extra_users)
+
+    @property
+    def _has_unexplained_count(self) -> bool:
+        """Whether a silent HSM lacked a key and yet counted as many as the others, with no reading to say more."""
+        are_equal = self._totals.agree and self._totals.smallest == 1
+        return self.is_silent and bool(self.faulty.lacked_keys and self._unlisted.doubt) and are_equal
+
     def _copies_at_risk(self) -> Iterator[CopyAtRisk]:
         hsm_id = self._hsm_id
         owners = self._owners
-        surplus = self._totals.surplus.get(hsm_id, 0)
-        if owners is not None or self.is_silent:
-            surplus = max(surplus, self._unlisted.surplus.get(hsm_id, 0))
-        if surplus:
-            yield surplus_risk(hsm_id, surplus, owners or ())
+        if self._extra_keys:
+            yield surplus_risk(hsm_id, self._extra_keys, owners or ())
+        elif self._has_unexplained_count:
+            yield CopyAtRisk(hsm_id, f"{hsm_id} lacked a key, yet last counted as many as the others", is_unlisted=True)
         for copy in self.risks.copies:
             if copy.surplus or not (copy.is_unlisted and self._counts_kms_keys):
                 yield copy
         if owners is not None and self._totals.is_behind and not self._counts_kms_keys:
             yield missed_key_risk(hsm_id, owners)
-        users = {
-            counted_id: [replace(sample, value=-sample.value) for sample in samples]
-            for counted_id, samples in self.free_users.items()
-        }
-        if self.is_silent and self._compare(users, ()).surplus:
+        if self.is_silent and self._extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
 
     def _why_not_compared(self) -> str:
-        """Return why the counts say nothing about the unlisted keys of an HSM that answers."""
+        """Return why the counts say nothing about the keys that were not listed on the HSM."""
+        if self._counted_alone_at and self._staying_ids and not self._has_stand_in(self._counted_alone_at):
+            return self._totals.doubt
         if self.evidence.sees_every_key or self.is_silent:
             return ""
         return self._totals.doubt
+
+    def _has_stand_in(self, failed_at: datetime) -> bool:
+        """Return whether the counts begin with a replacement's first. In later ones, new keys can hide a surplus."""
+        situation = self.faulty.situation
+        deadlines = {hsm.hsm_id: failed_at + RECENT for hsm in self.faulty.replacements}
+        for purchase in situation.actions.purchases:
+            if purchase.replaces:
+                deadlines[purchase.hsm_id] = max(failed_at + RECENT, purchase.ended + 2 * SETTLED)
+        counts = situation.key_counts
+        first_times = {hsm_id: counts[hsm_id][0].at for hsm_id in self._staying_ids if counts.get(hsm_id)}
+        return any(
+            first_times[hsm_id] <= min(deadlines[hsm_id], min(first_times.values()) + SETTLED)
+            for hsm_id in first_times.keys() & deadlines.keys()
+        )
 
     def _new_ids(self, terms: RepairTerms) -> set[str]:
         return self._staying_ids - {*terms.original}
@@ -248,6 +317,10 @@ class RepairGuard:
             yield usual_limit
 
 
+def _was_counted_at(samples: Sequence[Sample], moment: datetime) -> bool:
+    return any(moment - FRESH <= sample.at <= moment for sample in samples)
+
+
 def _compare_last_counts(
     problems: Sequence[OpenProblem], samples: Samples, failed_id: str, staying_ids: Collection[str]
 ) -> UnlistedCounts:
@@ -263,10 +336,10 @@ def _compare_last_counts(
     samples_then = {
         hsm_id: [sample for sample in values if last.at - ORDINARY.counts_span <= sample.at <= last.at + FRESH]
         for hsm_id, values in {**other_samples, failed_id: own_samples}.items()
-        if any(last.at - FRESH <= sample.at <= last.at for sample in values)
+        if _was_counted_at(values, last.at)
     }
     if len(samples_then) > 1:
         return compare_unlisted(problems, samples_then, (failed_id,), staying_ids, last.at)
-    lead = int(last.value - max(values[0].value for values in other_samples.values()))
+    lead = int(last.value - min(values[0].value for values in other_samples.values()))
     surplus = {failed_id: lead} if lead > 0 else {}
     return UnlistedCounts(surplus=surplus, doubt="no HSM that remains was counted before the failure")

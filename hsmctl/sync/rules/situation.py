@@ -171,13 +171,19 @@ class Situation:
         return self.actions.is_hold_for_keys and self.keys_differ_since <= self.hold.set_at
 
     @cached_property
-    def evidence_file(self) -> str:
-        """The file for AWS Support, if one was written recently, and since keys and HSMs are as they are."""
-        hsm_ids = {hsm.hsm_id for hsm in self.cluster.hsms}
+    def evidence_note(self) -> Observation | None:
+        """The note of a file for AWS Support, if one was written recently, and since the keys differ."""
         for note in filter(self._is_recent, reversed(self.observations)):
-            if EVIDENCE_SAVED in note.details:
-                is_current = {*note.scope.hsms} == hsm_ids and note.at >= (self.keys_differ_since or note.at)
-                return str(note.details[EVIDENCE_SAVED]) if is_current else ""
+            if EVIDENCE_SAVED in note.details and note.at >= (self.keys_differ_since or note.at):
+                return note
+        return None
+
+    @property
+    def evidence_file(self) -> str:
+        """That file, if it describes the present HSMs."""
+        note = self.evidence_note
+        if note and {*note.scope.hsms} == {hsm.hsm_id for hsm in self.cluster.hsms}:
+            return str(note.details[EVIDENCE_SAVED])
         return ""
 
     def repair_command(self, hsm_id: str) -> Command:
