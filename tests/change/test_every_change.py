@@ -27,10 +27,12 @@ from support.state.team_world import TeamWorld
 from support.verb_table import CHANGES
 from support.world import CLUSTER, HSMS, NOW, MemoryJournal, World, lab_context
 
+from hsmctl.access.quorum import Quorums
 from hsmctl.app.plans import _PLAYBOOKS, playbook_of
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.operation import operations
+from hsmctl.posture.authors import ChangeAuthors
 
 NOT_NEEDED = {
     r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",
@@ -95,6 +97,7 @@ OTHER_READERS = (
     "hsmctl/integration/inspection.py",
     "hsmctl/key/creating/if_missing.py",
     "hsmctl/kms/existing.py",
+    "hsmctl/sync/checks.py",
 )
 
 
@@ -238,6 +241,8 @@ def test_every_reader_of_the_journal_reads_every_kind_of_operation(records, tmp_
     connection = world.hsmctl()
     assert read_events(connection, CLUSTER, NOW - timedelta(days=1), NOW + timedelta(days=1), 10).happenings
     assert read_progress(connection, CLUSTER, ())
+    assert connection.use(Quorums)._recorded_values(CLUSTER) == []
+    assert list(connection.use(ChangeAuthors)._journal_events(NOW - timedelta(days=1), NOW + timedelta(days=1)))
     assert len(log_records(journal)) == len(journal)
     unread = [text for line, text in reading_lines().items() if line not in read_from]
     assert not [text for text in unread if not text.startswith(OTHER_READERS)], "\n".join(unread)
