@@ -78,7 +78,36 @@ def test_the_setting_also_holds_at_a_virtual_private_gateway(verb):
     document["snapshot"]["VpnConnections"].append(other)
     assert run(document, verb).code == 6
     assert run(document, verb, links=("vpn-1",)).code == 0
-    assert run(document, verb, links=("vpn-2",)).code == 1
+    assert run(document, verb, "192.168.50.0/24", ("vpn-2",)).code == 1
+    assert run(document, verb, links=("vpn-2",)).code == 6
+
+
+@BOTH_VERBS
+def test_the_static_route_of_a_dead_vpn_is_not_taken_for_another_links(verb):
+    document = scenario("vpn")
+    dead = row(scenario("vpn-without-tunnels"), "VpnConnections", "vpn-1") | {"VpnConnectionId": "vpn-2"}
+    dead["Options"]["StaticRoutesOnly"] = True
+    dead["Routes"] = [{"DestinationCidrBlock": "192.168.50.0/24", "State": "available"}]
+    document["snapshot"]["VpnConnections"].append(dead)
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route("192.168.50.0/24", "vgw-1", propagated=True))
+    assert run(document, verb, "192.168.50.0/24", ("vpn-2",)).code == 1
+
+
+@BOTH_VERBS
+@pytest.mark.parametrize(("named", "code"), [({"tunnels": DOWN}, 6), ({"static": True}, 1)])
+def test_an_unnamed_link_with_the_exact_route_counts_in_an_outage(verb, named, code):
+    assert run(add_vpn(scenario("transit-vpn"), **named), verb, links=("vpn-2",)).code == code
+
+
+@BOTH_VERBS
+@pytest.mark.parametrize(("tunnels", "code"), [(DOWN, 6), ({}, 0)])
+def test_a_transit_gateway_may_have_the_backup_of_a_virtual_private_gateway(verb, tunnels, code):
+    document = scenario("vpn")
+    transit = scenario("transit")["snapshot"]
+    document["snapshot"] |= {name: rows for name, rows in transit.items() if name.startswith(("Transit", "Tgw"))}
+    add_vpn(document, tunnels)
+    assert run(document, verb, links=("vpn-1", "vpn-2")).code == code
+    assert run(document, verb, links=("vpn-1",)).code == 0
 
 
 def test_an_outdated_setting_hides_no_backup():

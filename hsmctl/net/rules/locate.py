@@ -161,7 +161,7 @@ def _locate_behind_links(snapshot: Snapshot, site: Endpoint, client: Client) -> 
         client_range = client.cidr or site.address.host
         named = (link for link in links if link.id in client.links)
         own_ids = tuple(link.id for link in named if not serves_other_part(snapshot, link, client_range, site.address))
-        return Located(replace(site, links=own_ids or client.links))
+        return Located(replace(site, links=own_ids or client.links, ranges=(client_range,)))
     sentence = f"the client's setting links is ignored: {missing_ids[0]} is deleted or could not be read."
     fix = Command("net links", cluster=SAME_CLUSTER)
     finding = make_finding(FindingCode.LINK_NOT_FOUND, Direction.BOTH, sentence, evidence=missing_ids, fix=fix)

@@ -36,7 +36,13 @@ from hsmctl.net.rules.on_premises_link import (
 )
 from hsmctl.net.rules.peering import NEXT_STEPS, Side, request_peering
 from hsmctl.net.rules.route import RouteTable
-from hsmctl.net.rules.served_ranges import Serves, attachment_prefixes, link_serves, propagated_prefixes
+from hsmctl.net.rules.served_ranges import (
+    Serves,
+    attachment_prefixes,
+    has_exact_route,
+    link_serves,
+    propagated_prefixes,
+)
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_findings import (
     check_state,
@@ -243,7 +249,11 @@ def check_gateway_links(
             caller that follows the request finds that out itself.
     """
     if not gateway.attachments:
-        return _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
+        checked = _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
+        if checked.lead_elsewhere:
+            return checked
+        failing = _failing_unrouted_links(snapshot, gateway, site, hsm)
+        return replace(checked, backups=tuple(link for link in failing if link.is_named))
     if gateway.attachments[0].kind in UNMODELLED_SITE_KINDS:
         return SiteLinks((), (silent_attachment_finding(gateway.attachments[0]),))
     links: list[SiteLink] = []
@@ -264,6 +274,8 @@ def _failing_unrouted_links(
 ) -> Iterator[SiteLink]:
     """Of the links that the replies' table has no way to, yield those that are down or should propagate to it."""
     for other in site_gateways(snapshot, hsm.vpc_id):
+        if not (routed.attachments or other.attachments):
+            continue  # a VPC has only one virtual private gateway
         should_take_over = routed.fails_over and other.gateway_id == routed.gateway_id
         obstacles = tuple(
             not_propagated_finding(routed.table_id, attachment.id, Direction.RETURN)
@@ -282,7 +294,7 @@ def _check_vgw_links(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpo
     gateway that was read completely and has no link gets a blocking finding, which is returned in `gaps`.
     """
     all_links = [_judge(snapshot, link, vgw_id, site) for link in _links_of_vgw(snapshot, vgw_id, site, hsm)]
-    links = _relevant(all_links)
+    links = _relevant(all_links, is_route_exact=bool(site.links) and has_exact_route(snapshot, vgw_id, site))
     if len(all_links) > 1 or len(site_gateways(snapshot, hsm.vpc_id)) > 1:
         links = tuple(link if link.is_named else _without_new_route(link) for link in links)
     gaps = tuple(_vgw_gaps(snapshot, vgw_id))
@@ -316,12 +328,13 @@ def _judge(snapshot: Snapshot, link: SiteLink, gateway: Attachment | str, site: 
     return replace(link, findings=(finding,))
 
 
-def _relevant(links: Sequence[SiteLink]) -> tuple[SiteLink, ...]:
+def _relevant(links: Sequence[SiteLink], *, is_route_exact: bool = False) -> tuple[SiteLink, ...]:
     """Return the links that may serve the address; if there are none, all, so that they can say why."""
     if named := [link for link in links if link.is_named]:
         # Beside a working link of the client, one that has a route to it is not another site's summary.
         routed = [link for link in links if link.works and link.serves is Serves.YES and not link.is_named]
-        return (*named, *routed) if any(link.works for link in named) else tuple(named)
+        has_taken_over = is_route_exact and all(link.is_silent for link in named)
+        return (*named, *routed) if has_taken_over or any(link.works for link in named) else tuple(named)
     possible = [link for link in links if link.serves is not Serves.NO]
     if any(link.works for link in possible):
         return tuple(filter(_may_be_spare, possible))

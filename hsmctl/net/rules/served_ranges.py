@@ -78,6 +78,16 @@ def serves_other_part(snapshot: Snapshot, link: Vpn | VirtualInterface, client_r
     return _by_prefixes([cidr for cidr in prefixes if cidr.overlaps(client_range)], address) is Serves.NO
 
 
+def has_exact_route(snapshot: Snapshot, vgw_id: str, site: Endpoint) -> bool:
+    """Return whether a link of a virtual private gateway is up and has a route to the client that is no summary."""
+    static_prefixes = {
+        cidr for vpn in (snapshot.vpns or {}).values() if vpn.vgw_id == vgw_id for cidr in vpn.static_routes
+    }
+    # A static route may stay in the route tables while its VPN is down.
+    prefixes = (propagated_prefixes(snapshot, vgw_id) - static_prefixes) | stated_prefixes(snapshot, vgw_id)
+    return any(cidr.holds(site.address) and site.prefixes[0].covers(cidr) for cidr in prefixes)
+
+
 def attachment_prefixes(snapshot: Snapshot, attachment_id: str) -> set[Cidr]:
     """Return the prefixes that any route table of its transit gateway sends to an attachment."""
     tables = snapshot.transit_tables.values()

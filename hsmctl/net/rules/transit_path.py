@@ -343,13 +343,21 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
     site = path.destination
     backups = backup_attachments(path.snapshot, gateway_id, table_id, route, site.address)
     gateway = SiteGateway(gateway_id, attachments, backups, fails_over=route.kind != "static", table_id=table_id)
-    if site.links and check_gateway_links(path.snapshot, gateway, site, path.flow.source).lead_elsewhere:
+    if site.links and _leads_to_other_site(path, gateway, route):
         causes = _why_no_route(path, gateway_id, table_id)
         path.add_findings(*(cause for cause in causes if cause.code is not FindingCode.TGW_NO_ROUTE))
         path.add_findings(_misrouted_finding(path, gateway_id, route))
     else:
         path.site_prefix = route.cidr
         path.follow_links(gateway)
+
+
+def _leads_to_other_site(path: PacketPath, gateway: SiteGateway, route: TransitRoute) -> bool:
+    """Return whether a route misses the client's named links. In their outage, only a summary route does."""
+    site = path.destination
+    links = check_gateway_links(path.snapshot, gateway, site, path.flow.source)
+    is_outage = bool(links.backups) and all(backup.is_silent for backup in links.backups)
+    return links.lead_elsewhere and not (is_outage and site.prefixes[0].covers(route.cidr))
 
 
 def _onward_routes(path: PacketPath, far: VpcAttachment) -> list[Route]:
