@@ -162,6 +162,8 @@ def context_with(context: Context, new_settings: NewSettings | None) -> Context:
     """
     if new_settings is None:
         return context
+    for name in new_settings.unset:
+        context = _without_entry(context, name)
     if new_settings.section is None:
         return replace(context, **_changed_fields(context, context, new_settings))
     if new_settings.removes or new_settings.new_section_name:
@@ -180,6 +182,24 @@ def context_with(context: Context, new_settings: NewSettings | None) -> Context:
             ),
         },
     )
+
+
+def _without_entry(context: Context, name: str) -> Context:
+    """Return the context without a user's entry, such as `passwords.anna` or `cluster.prod.admin_keys.anna`."""
+    *section_path, table, user = map(str, parse_key(name).parts)
+
+    def changes(current: Context | ClusterEntry) -> dict[str, Any]:
+        return {table: {other: value for other, value in getattr(current, table).items() if other != user}}
+
+    if not section_path:
+        return replace(context, **changes(context))
+    sections = dict(context.cluster)
+    section_name = section_path[-1]
+    if section := sections.get(section_name):
+        sections[section_name] = replace(section, **changes(section))
+        if sections[section_name] == ClusterEntry():  # the file loses an empty section too
+            del sections[section_name]
+    return replace(context, cluster=sections)
 
 
 def _with_moved_section(

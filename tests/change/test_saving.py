@@ -74,6 +74,18 @@ def test_settings_mean_the_same_in_memory_and_in_the_file(tmp_path: Path, values
     assert NewSettings.of(new.stored()) == new
 
 
+@pytest.mark.parametrize("name", ["passwords.admin", "cluster.billing.admin_keys.bob", "cluster.a.b.passwords.bob"])
+def test_a_removed_setting_leaves_the_memory_too(tmp_path: Path, name: str) -> None:
+    more = 'admin_keys = { ann = "/a", bob = "/b" }\n[context.prod.cluster."a.b"]\npasswords.bob = { file = "/b" }\n'
+    (tmp_path / "config.toml").write_text(FILE + more)
+    before = saved(tmp_path)
+    new = NewSettings(about="it", values={}, section=None, unset=(name,))
+    SavedContext(file=str(tmp_path / "config.toml"), context="prod").save(new)
+    after = context_with(before, new)
+    assert saved(tmp_path) == after != before
+    assert context_with(after, new) == after
+
+
 @pytest.mark.parametrize("section", [None, ClusterSection("billing")])
 def test_a_saved_place_of_a_password_replaces_the_old_one(tmp_path: Path, section) -> None:
     (tmp_path / "config.toml").write_text(FILE + 'passwords.admin = { file = "/old" }')
