@@ -209,6 +209,7 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
 
     2. The problem is `HALF_DELETED`: some HSMs (`finding.hsms`) logged the key's deletion and others kept it. Those
     deletions are the problem, not its end. Such an HSM counts only if it got the key back and deleted it once more.
+    But if every HSM is among them, the listing had only met a deletion on its way.
 
     3. The problem is about a user. Deleting and creating a user again is how it is repaired, so a later creation is of
     the same user. The replay therefore runs to the user's last entry, and only the final state counts.
@@ -216,6 +217,7 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
     finding = problem.finding
     last_seen = problem.found_in.at
     handle = handle_of(finding.key.reference) if finding.key else 0
+    is_half_deleted = finding.cause == HALF_DELETED and {*finding.hsms} != {*problem.found_in.scope.hsms}
     reuse_times = [
         entry.at
         for log in logs.values()
@@ -229,7 +231,7 @@ def _has_deletion(problem: OpenProblem, logs: Mapping[str, Sequence[AuditEntry]]
         if reuse_times:  # copies from then on are those of another key
             reused_at = min(reuse_times) - CLOCK_DIFFERENCE
             key_entries = [entry for entry in key_entries if entry.opcode != INSERT or entry.at < reused_at]
-        if finding.cause == HALF_DELETED and hsm_id in finding.hsms:
+        if is_half_deleted and hsm_id in finding.hsms:
             key_entries = _entries_since_copied_back(key_entries, last_seen)
             owner_entries = []
         owner_seen = last_seen

@@ -141,6 +141,27 @@ def test_a_new_key_fails_at_once_if_it_was_lost_deleted_or_has_two_values(world)
     assert check(world) == (ExitCode.NO, ["half deleted"])
 
 
+@pytest.mark.parametrize(
+    ("logged_before", "logged_after", "code"),
+    [
+        (HSMS, (), ExitCode.OK),
+        (HSMS[:1], HSMS[1:], ExitCode.OK),
+        ((), HSMS, ExitCode.OK),
+        (HSMS[:2], (), ExitCode.PARTIAL),
+    ],
+)
+def test_a_deletion_that_a_check_met_on_its_way_is_no_loss(world, logged_before, logged_after, code):
+    for hsm_id in logged_before:
+        log(world, hsm_id, "CN_TOMBSTONE_OBJECT", 0)
+    check(world)
+    for hsm_id in logged_after:
+        log(world, hsm_id, "CN_TOMBSTONE_OBJECT", 0)
+    world.consoles.cluster.keys = (OLD,)
+    world.estate.keys = {hsm_id: [1.0] * 30 for hsm_id in HSMS}
+    world.clock.sleep(5 * 60)
+    assert check(world)[0] == code
+
+
 def test_the_log_of_an_earlier_key_with_the_same_reference_is_ignored(world):
     log(world, HSMS[0], GENERATE, 90)
     log(world, HSMS[0], "CN_TOMBSTONE_OBJECT", 60)
