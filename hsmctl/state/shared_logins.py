@@ -142,14 +142,14 @@ class SharedLogins(LocalLogins):
         logins of the user took until the monotonic time `deadline`.
         """
         password = login.password
+        cluster = replica.cluster_id or replica.name
+        if login.is_admin:
+            self._convert_checksums(cluster, login.user.lower())
         if password.source is None:
             with breaker.gate(replica, login, deadline):
                 yield
             return
-        cluster = replica.cluster_id or replica.name
         attempt = _SharedLogin(cluster, login.user.lower(), _shared_name(password.source), password.version)
-        if login.is_admin:
-            self._convert_checksums(attempt)
         if breaker.has_refused(cluster, login) and self._was_reset(attempt, login):
             breaker.forget(cluster, login)
             self._set_note(attempt, attempt.value_id(login), "")
@@ -281,9 +281,9 @@ class SharedLogins(LocalLogins):
             self._set_note(last, _ANY_VALUE, "")
         return bool(last.refused) and not is_own_refusal
 
-    def _convert_checksums(self, attempt: _SharedLogin) -> None:
+    def _convert_checksums(self, cluster: str, user: str) -> None:
         """Take the checksums out of all records of an admin. No record has a role, so this needs the admin's login."""
-        admin = (attempt.cluster, attempt.user)
+        admin = (cluster, user)
         if admin in self._converted_admins:
             return
         self._converted_admins.add(admin)

@@ -254,10 +254,11 @@ def test_an_admins_password_in_aws_is_known_by_its_version(team):
     assert team.log_in("b", "current", SECRET, "124") == "accepted"
 
 
-def test_the_checksums_of_an_admin_become_refusals_of_their_sources(team):
+@pytest.mark.parametrize("source", [(SECRET, "v1"), (None,)], ids=["stored", "typed"])
+def test_the_checksums_of_an_admin_become_refusals_of_their_sources(team, source):
     team.log_in("earlier release")
     team.is_admin = True
-    assert team.log_in("a", "current", SECRET, "v1") == "accepted"
+    assert team.log_in("a", "current", *source) == "accepted"
     assert refused_values(team) == [""]
     assert team.log_in("b") == "blocked"
 
