@@ -4,9 +4,11 @@ import asyncio
 import threading
 from dataclasses import replace
 
+import pytest
 from hsmctl.screens.frame.fix import problem_action
 from hsmctl.screens.widgets.approval_window import ApprovalWindow
 from support.access.approval_files import write_key
+from support.model.faulty_hsm import is_dead, is_degraded, with_fault
 from support.screens.stage import NEVER, staged
 from support.world import FakeClock, World, aws_context
 from support.world_faults import healthy
@@ -25,6 +27,20 @@ async def test_a_step_outside_the_ui_is_shown_and_copied(tmp_path):
         await stage.press("f")
         await stage.sees("Next step", "This limit cannot be raised")
         assert stage.app.clipboard.startswith("this limit cannot be raised")
+
+
+@pytest.mark.parametrize(("fault", "size"), [(is_dead, (80, 24)), (is_degraded, (120, 40))])
+async def test_a_dead_hsm_leads_to_one_plan_for_its_repair(fault, size):
+    with with_fault(fault, "key store") as scene:
+        machine = scene.machine
+        connection = machine.hsmctl(machine.context, folder=machine.folder)
+        async with staged(connection, size, start_on="overview", every=NEVER) as stage:
+            await stage.enter("arm")
+            await stage.settle()
+            await stage.pilot.press("f")
+            await stage.sees(f"Replace {scene.faulty} of orders because it has failed", "Create an HSM", "to confirm")
+            assert f"? A key that only {scene.faulty} got" in stage.text
+            assert not scene.cloud.purchases
 
 
 def test_waiting_is_no_step():

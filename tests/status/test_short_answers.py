@@ -222,3 +222,10 @@ def test_checks_say_why_a_new_hsm_was_not_compared():
     world.publishing.add(HSMS[0])
     world.clock.sleep(31 * 60)
     assert "just joined" not in hsmctl(world, *counts_only).out
+
+
+def test_a_watch_is_as_incomplete_as_a_check_without_a_new_hsms_counts():
+    world = Region()
+    hsmctl(world, "hsm", "add")
+    for words in (("check",), ("watch", "--count", "1")):
+        assert hsmctl(world, "sync", *words, "--via", "control").code == ExitCode.PARTIAL
