@@ -60,7 +60,9 @@ def with_earlier_releases(memory: Memory, rows: Sequence[ProblemRow], checks: Se
     for row in rows:
         if row.at > memory.rows_until:
             rows_by_time[row.at].append(row)
-    new_checks = [check for check in checks if check.at not in memory.check_times and check.leaves_problem is not False]
+    # A key that is being copied is no problem, but the guards must know of it.
+    relevant_checks = (check for check in checks if check.leaves_problem is not False or check.troubles)
+    new_checks = [check for check in relevant_checks if check.at not in memory.check_times]
     observations = [*memory.observations, *(_convert_check(check, rows) for check in new_checks)]
     for stored_at, simultaneous_rows in rows_by_time.items():
         observations += _convert_rows(stored_at, simultaneous_rows)
