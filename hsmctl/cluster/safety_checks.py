@@ -133,6 +133,13 @@ class SafetyChecks(Service):
         earlier = self.use(AwsMetrics).samples_of_day(cluster.cluster_id, hsm_ids, metric, own_samples[-1].at)
         return {**recent, **{counted_id: values for counted_id, values in earlier.items() if values}}
 
+    def is_last_count_merged(self, cluster: Cluster, hsm_id: str, metric: str, counts: Samples) -> bool:
+        """Return whether the HSM's last count is so old that CloudWatch no longer tells the changes around it apart."""
+        own_samples = counts.get(hsm_id)
+        if not own_samples or self.clock.now() - own_samples[-1].at <= FRESH:
+            return False
+        return self.use(AwsMetrics).has_merged_changes(cluster.cluster_id, list(counts), metric, own_samples[-1].at)
+
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
         """Return whether AWS reports the HSM as DEGRADED or unhealthy."""
         if hsm.state is HsmState.DEGRADED:

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import count
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -139,10 +140,13 @@ class RemovalCheck(Service):
             failure = failure or why_incomplete(report, len(failed_ids) if has_failed else 0)
         key_counts: Samples = {}
         free_users: Samples = {}
+        are_counts_merged = False
         try:
             key_counts = self.use(SafetyChecks).counts_until_last_of(cluster, hsm.hsm_id, KEY_METRIC)
             if has_failed:
                 free_users = self.use(SafetyChecks).counts_until_last_of(cluster, hsm.hsm_id, USER_METRIC)
+                is_merged = partial(self.use(SafetyChecks).is_last_count_merged, cluster, hsm.hsm_id)
+                are_counts_merged = is_merged(KEY_METRIC, key_counts) or is_merged(USER_METRIC, free_users)
         except HsmctlError as error:
             failure = failure or str(error)
         situation = self.use(EvidenceChecks).situation(cluster, report.evidence, search.observations(report))
@@ -154,8 +158,9 @@ class RemovalCheck(Service):
             risks=replace(risks, failure=failure),
             evidence=report.evidence,
             free_users=free_users,
+            are_counts_merged=are_counts_merged,
         )
-        if guard.is_silent and free_users and not is_preview:
+        if guard.is_silent and free_users and (guard.has_surplus or not is_preview):
             note = guard.last_counts().observation(hsm.hsm_id, situation.now)
             remember(self.connection.history, cluster.cluster_id, Memory(), [note])
         return guard

@@ -321,6 +321,71 @@ def test_the_surplus_of_a_dead_hsm_never_ages_and_stops_only_the_deletion(incide
     assert incident.advice("status orders")[0].startswith("sync evidence")
 
 
+def test_an_extra_key_does_not_vanish_in_merged_counts(incident):
+    incident.sleep(HOUR - incident.cloud.timeline.now % HOUR + 10 * MINUTE)
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.sleep(70 * DAY)
+    incident.assert_stopped(incident.repair(), "CloudWatch has merged", bought=1)
+    assert not any("--repair" in line for line in incident.advice())
+
+
+def test_an_extra_user_does_not_vanish_in_merged_counts(incident):
+    incident.sleep(HOUR - incident.cloud.timeline.now % HOUR + 10 * MINUTE)
+    incident.cluster.hsms[incident.faulty].users["cu_new"] = CRYPTO_USER
+    incident.cluster.record(incident.faulty)
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.sleep(70 * DAY)
+    incident.assert_stopped(incident.repair(), "CloudWatch has merged", bought=1)
+
+
+def test_merged_counts_that_were_steady_allow_the_repair(incident):
+    incident.sleep(2 * HOUR)
+    incident.die()
+    incident.sleep(70 * DAY)
+    incident.assert_repaired(incident.repair())
+
+
+def degrade_with_a_sole_key(incident):
+    incident.leave_sole_copy("kek-2")
+    incident.degrade()
+    incident.cluster.hsms[incident.faulty].is_cut_off = True
+    incident.sleep(6 * MINUTE)
+
+
+def create_key_on_the_others(incident):
+    label = incident.cluster.create_key(incident.others[0], "cu_ops")
+    incident.cluster.repair(label)
+    incident.cluster.lose(label, [incident.faulty])
+
+
+def test_a_new_key_hides_no_surplus_of_a_failed_hsm_that_still_counts(incident):
+    degrade_with_a_sole_key(incident)
+    incident.cloud.timeline.later(MINUTE, lambda: create_key_on_the_others(incident))
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+    incident.sleep(3 * DAY)
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_surplus_is_forgotten_once_the_failed_hsm_follows_the_others_again(incident):
+    degrade_with_a_sole_key(incident)
+    incident.repair()
+    incident.cluster.repair("kek-2")
+    incident.cluster.repair(incident.cluster.create_key(incident.others[0], "cu_ops"))
+    incident.sleep(HOUR)
+    incident.assert_repaired(incident.repair())
+
+
+@pytest.mark.parametrize("changes_an_hour", [0, 600])
+def test_the_plan_says_how_many_keys_the_counts_of_a_dead_hsm_can_hide(changes_an_hour):
+    with incident_with("kmsuser", changes_an_hour=changes_an_hour) as incident:
+        incident.die()
+        plan = " ".join(incident.repair("--dry-run").out.split())
+        assert bool(re.search(r"can hide about \d+ such key", plan)) == bool(changes_an_hour)
+
+
 def test_a_dead_hsm_that_was_behind_stays_while_keys_are_unlisted(beside_kms):
     beside_kms.lose_key()
     beside_kms.die()

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.metrics import Sample, Samples
+from hsmctl.base.errors import Unreachable
 from hsmctl.connection import Service
 
 NAMESPACE = "AWS/CloudHSM"
@@ -51,16 +53,27 @@ class AwsMetrics(Service):
     def samples_of_day(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, day: datetime) -> Samples:
         """Return the finest values that are left of the 24 hours from `day`, and of an hour before and after."""
         start = day - timedelta(hours=1)
-        age = self.clock.now() - start
-        period = next((period for period, kept in _RETENTION_BY_PERIOD.items() if age < kept), 60 * _MINUTE)
+        period = _finest_period(self.clock.now() - start)
         return self._read(dict.fromkeys(hsm_ids, cluster_id), metric, start, day + timedelta(hours=25), period)
 
-    def _read(self, hsms: Mapping[str, str], metric: str, start: datetime, end: datetime, period: int) -> Samples:
+    def has_merged_changes(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, at: datetime) -> bool:
+        """Return whether a value of `samples_of_day` at that time may be only the highest of several different ones."""
+        period = _finest_period(self.clock.now() - at + timedelta(hours=26))
+        if period == _MINUTE:
+            return False
+        start = at - timedelta(seconds=at.timestamp() % period)
+        end = start + timedelta(seconds=period)
+        read = partial(self._read, dict.fromkeys(hsm_ids, cluster_id), metric, start, end, period)
+        return read("Minimum") != read("Maximum")
+
+    def _read(
+        self, hsms: Mapping[str, str], metric: str, start: datetime, end: datetime, period: int, stat: str = "Maximum"
+    ) -> Samples:
         """Read a metric of at most `_MAX_QUERIES` HSMs, with one query for each."""
         hsm_ids_by_query = {f"m{index}": hsm_id for index, hsm_id in enumerate(hsms)}
         request: dict[str, Any] = {
             "MetricDataQueries": [
-                _query(name, hsms[hsm], hsm, metric, period) for name, hsm in hsm_ids_by_query.items()
+                _query(name, hsms[hsm], hsm, metric, period, stat) for name, hsm in hsm_ids_by_query.items()
             ],
             "StartTime": start,
             "EndTime": end,
@@ -74,13 +87,21 @@ class AwsMetrics(Service):
         return {name: sorted(values, key=lambda sample: sample.at) for name, values in samples_by_hsm.items()}
 
 
-def _query(name: str, cluster_id: str, hsm_id: str, metric: str, period: int) -> dict[str, Any]:
+def _finest_period(age: timedelta) -> int:
+    """Return the shortest period for a start so long ago. A shorter one gets no values, so allow for a wrong clock."""
+    periods = (period for period, kept in _RETENTION_BY_PERIOD.items() if age < kept - timedelta(hours=1))
+    return next(periods, 60 * _MINUTE)
+
+
+def _query(name: str, cluster_id: str, hsm_id: str, metric: str, period: int, stat: str) -> dict[str, Any]:
     dimensions = [{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}]
     metric_fields = {"Namespace": NAMESPACE, "MetricName": metric, "Dimensions": dimensions}
-    return {"Id": name, "MetricStat": {"Metric": metric_fields, "Period": period, "Stat": "Maximum"}}
+    return {"Id": name, "MetricStat": {"Metric": metric_fields, "Period": period, "Stat": stat}}
 
 
 def _samples(result: dict[str, Any]) -> list[Sample]:
+    if result.get("StatusCode") in ("InternalError", "Forbidden"):  # the request as a whole still succeeds
+        raise Unreachable("cloudwatch:GetMetricData failed", f"it reports {result['StatusCode']} for an HSM's metric")
     pairs = zip(result["Timestamps"], result["Values"], strict=True)
     return [Sample(_to_utc(moment), value) for moment, value in pairs]
 

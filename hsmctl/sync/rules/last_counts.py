@@ -1,7 +1,7 @@
 """Stores what a repair has found in a dead HSM's last counts.
 
 A check reads only recent counts, so it would advise a refused repair again. And the HSMs that showed a surplus can be
-gone by the next repair.
+gone by the next repair, or have made up for it with new keys.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from hsmctl.state.rules.observation import Observation, Scope
 class LastCounts:
     """How a dead HSM's last counts compared with those of the others."""
 
+    own_keys: float | None = None
+    """The HSM's last key count."""
     extra_keys: int = 0
     extra_users: int = 0
     is_at_risk: bool = False
@@ -34,7 +36,7 @@ def noted_counts(observations: Sequence[Observation], hsm_id: str, since: dateti
     for note in reversed(observations):
         stored = note.details.get(_detail_name(hsm_id))
         if note.at >= since and isinstance(stored, dict):
-            return LastCounts(**{name: stored[name] for name in vars(LastCounts())})
+            return LastCounts(**{name: stored[name] for name in vars(LastCounts()) if name in stored})
     return LastCounts()
 
 

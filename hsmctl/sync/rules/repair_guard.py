@@ -24,7 +24,7 @@ from hsmctl.change.rules.precondition import LIMIT
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import RECENT
+from hsmctl.state.rules.observation import NEVER, RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, some_hsms
 from hsmctl.sync.rules.faulty_hsm import FaultyHsm
@@ -72,6 +72,8 @@ class RepairGuard:
     evidence: ClusterEvidence
     free_users: Samples
     """How many more users each HSM could take; read only if the HSM has failed."""
+    are_counts_merged: bool
+    """Whether its last counts are known only for a longer period, in which some count changed."""
 
     def terms(self) -> RepairTerms:
         """Return the terms for a plan. What busy counts can hide is an estimate that varies, so it gets a margin."""
@@ -135,9 +137,10 @@ class RepairGuard:
         """Return what to remember of a silent HSM."""
         cannot_compare = bool(self._why_not_compared()) and not self._awaits_first_counts
         return LastCounts(
+            own_keys=self._last_count.value if self._last_count else None,
             extra_keys=self._extra_keys,
             extra_users=self._extra_users,
-            is_at_risk=bool(self._extra_keys or self._extra_users) or self._has_unexplained_count or cannot_compare,
+            is_at_risk=self.has_surplus or self._has_unexplained_count or cannot_compare,
             needs_listing=self._totals.is_behind and not self._counts_kms_keys,
         )
 
@@ -152,6 +155,11 @@ class RepairGuard:
     def is_silent(self) -> bool:
         """Whether the HSM has failed, and its keys were not listed."""
         return self.faulty.has_failed and not self.evidence.reaches_all
+
+    @property
+    def has_surplus(self) -> bool:
+        """Whether the counts show, or have shown, more keys or users on the HSM than on the others."""
+        return bool(self._extra_keys or self._extra_users)
 
     @property
     def is_current(self) -> bool:
@@ -191,13 +199,19 @@ class RepairGuard:
             return _compare_last_counts(problems, samples, self._hsm_id, self._staying_ids)
         return compare_unlisted(problems, samples, (self._hsm_id,), self._staying_ids, self.faulty.situation.now)
 
+    @property
+    def _last_count(self) -> Sample | None:
+        """The last key count of a silent HSM."""
+        samples = self.faulty.situation.key_counts.get(self._hsm_id)
+        return samples[-1] if samples and self.is_silent else None
+
     @cached_property
     def _counted_alone_at(self) -> datetime | None:
         """The time of a silent HSM's last count, if no HSM that stays was counted then."""
         counts = self.faulty.situation.key_counts
-        if not self.is_silent or not counts.get(self._hsm_id):
+        if self._last_count is None:
             return None
-        moment = counts[self._hsm_id][-1].at
+        moment = self._last_count.at
         if any(_was_counted_at(counts.get(hsm_id, ()), moment) for hsm_id in self._staying_ids):
             return None
         return moment
@@ -209,10 +223,16 @@ class RepairGuard:
 
     @cached_property
     def _earlier_comparison(self) -> LastCounts:
-        """What an earlier repair has found, if that comparison cannot be repeated."""
-        if self._counted_alone_at is None:
+        """What an earlier repair has found, unless the HSM's count has changed since."""
+        if self._last_count is None:
             return LastCounts()
-        return noted_counts(self.faulty.situation.observations, self._hsm_id, self._counted_alone_at)
+        observations = self.faulty.situation.observations
+        newest = noted_counts(observations, self._hsm_id, NEVER)
+        if newest.own_keys == self._last_count.value:
+            return newest
+        if self._counted_alone_at or self.are_counts_merged:
+            return noted_counts(observations, self._hsm_id, self._last_count.at)
+        return LastCounts()
 
     @property
     def _extra_keys(self) -> int:
@@ -252,6 +272,8 @@ class RepairGuard:
 
     def _why_not_compared(self) -> str:
         """Return why the counts say nothing about the keys that were not listed on the HSM."""
+        if self.is_silent and self.are_counts_merged:
+            return f"CloudWatch has merged the old counts, and they changed around the failure of {self._hsm_id}"
         if self._counted_alone_at and self._staying_ids and not self._has_stand_in(self._counted_alone_at):
             return self._totals.doubt
         if self.evidence.sees_every_key or self.is_silent:
@@ -308,6 +330,8 @@ class RepairGuard:
     def _limits(self, terms: RepairTerms, usual_limit: str) -> Iterator[str]:
         if terms.fault is HsmFault.FAILED:
             yield f"A key that only {self._hsm_id} got before it failed, and that no check saw, is lost with it."
+            if self._totals.smallest > 1 and not terms.hidden_keys:
+                yield f"The changing counts can hide about {pluralize(self._totals.smallest - 1, 'such key')}."
         if terms.hidden_keys:
             hidden_keys = pluralize(terms.hidden_keys, "key")
             yield f"The keys of KMS can only be counted. The changing counts can hide the loss of up to {hidden_keys}."

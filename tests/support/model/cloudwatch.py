@@ -41,7 +41,26 @@ class CloudWatch:
 
     def samples_of_day(self, cluster_id, hsm_ids, metric, day):
         start = (day - moment(0)).total_seconds()
-        return {hsm_id: self._series(cluster_id, hsm_id, metric, start - HOUR, start + 25 * HOUR) for hsm_id in hsm_ids}
+        highest = {}
+        for hsm_id in hsm_ids:
+            periods = self._merged(cluster_id, hsm_id, metric, start - HOUR, start + 25 * HOUR)
+            highest[hsm_id] = [Sample(began, max(values)) for began, values in periods.items()]
+        return highest
+
+    def has_merged_changes(self, cluster_id, hsm_ids, metric, at):
+        start = (at - moment(0)).total_seconds()
+        merged = (self._merged(cluster_id, hsm_id, metric, start - HOUR, start + HOUR) for hsm_id in hsm_ids)
+        return any(len(periods.get(at, ())) > 1 for periods in merged)
+
+    def _merged(self, cluster_id, hsm_id, metric, start, end):
+        """The values in each period that CloudWatch still tells apart."""
+        age = self._clock.monotonic() - start
+        period = HOUR if age > 63 * DAY else 5 * MINUTE if age > 15 * DAY else MINUTE
+        periods = {}
+        for sample in self._series(cluster_id, hsm_id, metric, start, end):
+            began = moment((sample.at - moment(0)).total_seconds() // period * period)
+            periods.setdefault(began, set()).add(sample.value)
+        return periods
 
     def _last_day(self, cluster_id, hsm_id, metric):
         """Of the daily values, only that of the last day on which the HSM lived."""
