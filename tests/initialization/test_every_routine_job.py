@@ -54,6 +54,7 @@ def test_the_audit_and_the_second_run_respect_the_job(job, tmp_path):
     world.type("posture snapshot --baseline")
     before = clusters_and_hsms(world)
     job.do(world)
+    world.clock.sleep(10)  # until then, a deleted key can truly differ
     after = clusters_and_hsms(world)
     came_or_went = {f"added {name}" for name in after - before} | {f"removed {name}" for name in before - after}
     assert reported_changes(world) == came_or_went | CHANGES.get(job.name, set())
