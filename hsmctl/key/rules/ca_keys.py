@@ -19,9 +19,10 @@ def find_ca_keys(objects: Sequence[Key]) -> frozenset[Key]:
         whole.key
         for whole in whole_keys(objects)
         if whole.key.identity.object_class is ObjectClass.PRIVATE
-        and (any(map(_has_ca_word, (whole.key, *whole.aliases))) or any(map(is_ca_certificate, whole.certificates)))
+        and (any(map(has_ca_word, (whole.key, *whole.aliases))) or any(map(is_ca_certificate, whole.certificates)))
     )
 
 
-def _has_ca_word(part: Key) -> bool:
+def has_ca_word(part: Key) -> bool:
+    """Return whether the label has a word such as `ca` or `root`."""
     return any(word.lower() in _CA_WORDS for word in _WORD_BREAK.split(text(part.identity.label)))

@@ -10,6 +10,7 @@ from fnmatch import fnmatchcase
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.rules.attribute_checks import SECRET_CLASSES, RuleCheck, RuleCheckResult
+from hsmctl.key.rules.ca_keys import has_ca_word
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import QUORUM_STOPS
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
@@ -95,8 +96,9 @@ def sharing_check(
                 is_overshared=True,
                 stops="the applications of that user can no longer use the key",
             )
-        # Being trusted is no reason, because a key with a quorum could not wrap through PKCS#11.
-        if key in ca_keys or any(fnmatchcase(text(key.identity.label), pattern) for pattern in guarded):
+        is_guarded = any(fnmatchcase(text(key.identity.label), pattern) for pattern in guarded)
+        # A secret root key counts by its label. Being trusted is no reason: with a quorum, PKCS#11 could not wrap.
+        if key in ca_keys or has_ca_word(key) or is_guarded:
             return _check_approvals(report, _quorum_step(key, is_ca=key in ca_keys))
         return None
 
