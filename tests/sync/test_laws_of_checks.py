@@ -207,7 +207,7 @@ def test_an_option_never_weakens_a_check(fault, mode, tmp_path):
 def test_reading_each_hsm_leads_to_the_repair_of_a_missing_key(tmp_path):
     scene = scene_after(lab_fault("key-missing"), tmp_path, CliMode.INTERACTIVE)
     ran = scene.hsmctl("sync check --via each-hsm")
-    assert "next: hsmctl sync hold" in ran.out + ran.err
+    assert f"next: hsmctl hsm replace {SICK} --repair" in ran.out
 
 
 def is_open(scene, name):
