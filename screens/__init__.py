@@ -12,16 +12,14 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
 from hsmctl.screens.state.other_contexts import OtherContexts
 
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
-
 if TYPE_CHECKING:
-    from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.state.session_group import OpenedContexts
-
     from hsmctl.base.settings import Ui
     from hsmctl.cli.session import Session
+    from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.state.session_group import OpenedContexts
 
 
 def run(
@@ -132,8 +130,9 @@ def _detect_terminal() -> tuple[str, bool]:
     # The repaint after a key press then waits 8 ms at most instead of 17. Textual reads this on import.
     os.environ.setdefault("TEXTUAL_FPS", "120")
 
-    from hsmctl.screens.widgets.theme import default_theme
     from rich.console import Console
+
+    from hsmctl.screens.widgets.theme import default_theme
 
     encoding = (sys.stdout.encoding or "").lower()
     ascii_only = "utf" not in encoding or os.environ.get("TERM") in ("linux", "vt100", "vt220")

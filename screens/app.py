@@ -17,6 +17,13 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, cast
 
+from textual import on, work
+from textual.app import ScreenStackError
+from textual.command import Provider
+from textual.screen import Screen
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.connection import Connection
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
 from hsmctl.screens.frame.command_runner import FormOpened, HandedOver
@@ -32,18 +39,10 @@ from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.session_group import ALL, OpenedContexts, UnopenedContext, open_contexts, open_sessions
 from hsmctl.screens.views.fleet.screen import FleetScreen
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
-from textual import on, work
-from textual.app import ScreenStackError
-from textual.command import Provider
-from textual.screen import Screen
-
-from hsmctl.base.errors import HsmctlError
-from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.views.initialization.context_form import ContextCompleted
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.views.initialization.context_form import ContextCompleted
 
 _THREAD_SWITCH_SECONDS = 0.001
 """The interpreter's thread switch interval in seconds. The default of 5 ms delays key presses noticeably."""

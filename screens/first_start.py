@@ -10,11 +10,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.signals import handle_signals
-from hsmctl.screens.views.first_start.panels import AwsPanel, Chosen, LabPanel, SetupWanted, key_line
-from hsmctl.screens.widgets.base_app import BaseApp
-from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
-from hsmctl.screens.widgets.window import TextWindow
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -25,6 +20,11 @@ from textual.widgets import Input, Static
 
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings.loader import config_path
+from hsmctl.screens.signals import handle_signals
+from hsmctl.screens.views.first_start.panels import AwsPanel, Chosen, LabPanel, SetupWanted, key_line
+from hsmctl.screens.widgets.base_app import BaseApp
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
+from hsmctl.screens.widgets.window import TextWindow
 
 if TYPE_CHECKING:
     from hsmctl.cli.session import Session

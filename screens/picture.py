@@ -11,15 +11,15 @@ import logging
 import re
 from collections.abc import Sequence
 
+from textual.keys import REPLACED_KEYS, Keys, key_to_character
+from textual.pilot import Pilot
+
+from hsmctl.base.errors import UsageError
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.export import svg
 from hsmctl.screens.frame.unavailable_command import find_command
 from hsmctl.screens.widgets.theme import COVER
-from textual.keys import REPLACED_KEYS, Keys, key_to_character
-from textual.pilot import Pilot
-
-from hsmctl.base.errors import UsageError
 
 _log = logging.getLogger(__name__)
 

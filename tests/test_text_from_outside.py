@@ -11,14 +11,14 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.picture import draw_screen
 from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
 from support.host.memory_clients import Stored
 from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.picture import draw_screen
 
 NAMES = (
     "</text><script>alert(1)</script>",

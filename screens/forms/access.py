@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import host_picks
-from hsmctl.screens.state.typed_settings import ADDRESS
-
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.host.rules.user import HsmUser, check_name
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.picks import host_picks
+from hsmctl.screens.state.typed_settings import ADDRESS
 
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
 _TYPED = "typed"

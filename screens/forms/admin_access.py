@@ -13,9 +13,6 @@ from dataclasses import replace
 from itertools import count
 from typing import NamedTuple
 
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.key_fields import chosen_rows
-
 from hsmctl.access.quorum import Quorums
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.errors import HsmctlError
@@ -23,6 +20,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.host.rules.quorum import OFF, QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import chosen_rows
 
 _SERVICES = {
     "user": QuorumTopic.USER,

@@ -11,13 +11,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from urllib.parse import quote
 
-from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
-from hsmctl.screens.forms.generated import generated_layout
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
-from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS
-
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Layout, Pick, first
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
@@ -26,6 +19,12 @@ from hsmctl.base.settings import Context
 from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
+from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
+from hsmctl.screens.state.file_lookups import FILES
+from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS
 from hsmctl.token.replicas import missing_setting
 
 _BALANCED = "balanced"

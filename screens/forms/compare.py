@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import FormSituation
-
 from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick
+from hsmctl.screens.forms.job import FormSituation
 
 
 def compare(situation: FormSituation) -> Layout:

@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import FormSituation
-
 from hsmctl.app.form_fields import Field, FieldValues, first
 from hsmctl.base.settings import ContextKind
+from hsmctl.screens.forms.job import FormSituation
 
 _CA = ("ca_key ca_cert ca_token", "ca_key_out ca_name", "signed_cert trust_anchor")
 _CERTIFICATE = ("files", "ca_key ca_certificate ca_token", "self_signed", "csr_folder")

@@ -23,12 +23,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from hsmctl.screens.state.command import ArgumentKind
-
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
+from hsmctl.screens.state.command import ArgumentKind
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

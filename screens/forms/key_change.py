@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import (
@@ -16,9 +18,6 @@ from hsmctl.screens.forms.key_fields import (
     listed_labels,
     with_remaining_fields,
 )
-
-from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
-from hsmctl.base.text_format import pluralize
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
 _OLD_KEY = (

@@ -9,10 +9,6 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.key_fields import chosen_rows
-from hsmctl.screens.state.key_rows import KeyGroupRow
-
 from hsmctl.app.form_fields import FieldValues, Form, Layout, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -22,6 +18,9 @@ from hsmctl.key.rules.attribute_checks import RULE_CHECKS, ca_origin_check
 from hsmctl.key.rules.ca_keys import find_ca_keys
 from hsmctl.key.rules.lint_rules import Broken
 from hsmctl.key.rules.sharing import FEW, sharing_check
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.key_fields import chosen_rows
+from hsmctl.screens.state.key_rows import KeyGroupRow
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES, PURPOSE_WORDS, attributes_for, parse_attributes
 

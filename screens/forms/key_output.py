@@ -9,11 +9,10 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import PurePath
 
+from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick, first
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
-
-from hsmctl.app.form_fields import FieldValues, Form, Layout, Pick, first
 
 _PKCS1 = Pick("rsa-pkcs", "RSA PKCS#1 v1.5")
 _CIPHERS = {

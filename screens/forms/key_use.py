@@ -10,12 +10,11 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.marks import Mark
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
-
-from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
-from hsmctl.base.marks import Mark
 from hsmctl.token.rules.algorithms import default_hash, is_weak_hash, signing_algorithms
 from hsmctl.token.rules.key import Key
 

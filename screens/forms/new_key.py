@@ -8,6 +8,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from hsmctl.app.form_choices import narrow_choices
+from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.time_limit import answer_timeout
+from hsmctl.key.io.file_formats import Content, file_parts
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import (
@@ -19,13 +25,6 @@ from hsmctl.screens.forms.key_fields import (
     with_remaining_fields,
 )
 from hsmctl.screens.state.file_lookups import FILES
-
-from hsmctl.app.form_choices import narrow_choices
-from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.base.time_limit import answer_timeout
-from hsmctl.key.io.file_formats import Content, file_parts
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
 

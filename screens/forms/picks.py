@@ -9,15 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.state.command import ArgumentKind
-
 from hsmctl.app.form_fields import Field, FieldKind, Form, Pick
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.state.command import ArgumentKind
 
 _KINDS: Mapping[str, ArgumentKind] = {
     "backup": ArgumentKind.BACKUP,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from hsmctl.app.form_fields import Layout
 from hsmctl.screens.forms.access import add_client, create_user
 from hsmctl.screens.forms.admin_access import with_admin_fields
 from hsmctl.screens.forms.cluster import add_hsm, cluster_up
@@ -24,8 +25,6 @@ from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
 from hsmctl.screens.state.window_wording import with_fields_named
-
-from hsmctl.app.form_fields import Layout
 
 JOBS: Mapping[tuple[str, ...], Job] = {
     ("client", "add"): add_client,

@@ -13,16 +13,15 @@ from datetime import date, timedelta
 from functools import partial
 from pathlib import Path
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyGroupRow
-from hsmctl.screens.state.saved_settings import is_saved, save_settings
-
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, Pick, first
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.waiver import Waiver
 from hsmctl.connection import Connection
 from hsmctl.key.rules.lint_waivers import key_name
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.key_rows import KeyGroupRow
+from hsmctl.screens.state.saved_settings import is_saved, save_settings
 
 _USUAL_TERM = timedelta(days=90)
 _LABEL = "label"

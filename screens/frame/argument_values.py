@@ -13,7 +13,6 @@ from hsmctl.screens.state.session_group import ALL
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
-
     from hsmctl.token.rules.key import Key
 
 

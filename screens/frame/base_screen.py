@@ -13,6 +13,13 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from textual import on
+from textual.app import ComposeResult
+
+from hsmctl.base.command import Command
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
 from hsmctl.screens.frame import table_commands
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.command_prompt import CommandPrompt
@@ -35,20 +42,12 @@ from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
 from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
-from textual import on
-from textual.app import ComposeResult
-
-from hsmctl.base.command import Command
-from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.fix import Fix
-from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
-    from hsmctl.screens.frame.own_data import OwnData
-    from hsmctl.screens.state.sync_check import CheckOptions
-
     from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.frame.own_data import OwnData
+    from hsmctl.screens.state.sync_check import CheckOptions
     from hsmctl.status.rules.problem import Problem
 
 

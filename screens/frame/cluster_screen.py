@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.frame import hold
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command import UiCommand
@@ -18,8 +19,6 @@ from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.table import Table
-
-from hsmctl.aws.cluster import Cluster
 from hsmctl.sync.rules.repair_list import FinishedRepair
 
 

@@ -22,6 +22,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import click
+
+from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, prepare_initial_form
+from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.screens.forms.admin_access import read_admin_needs
 from hsmctl.screens.forms.job import FormSituation, with_advised_fields
 from hsmctl.screens.forms.picks import LISTED, argument_kind
@@ -40,15 +44,10 @@ from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.result_window import ResultWindow
 
-from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, first, prepare_initial_form
-from hsmctl.base.errors import Conflict, HsmctlError, LoginBlocked, PinRefused, UsageError
-from hsmctl.base.settings import Context, ContextKind
-
 if TYPE_CHECKING:
+    from hsmctl.change.rules.plan import Plan
     from hsmctl.screens.frame.base_screen import BaseScreen
     from hsmctl.screens.widgets.wait_window import WaitWindow
-
-    from hsmctl.change.rules.plan import Plan
 
 
 _PLACEHOLDERS = frozenset(("CLUSTER", "FILE", "HOST", "ID", "KEY", "NAME", "NUMBER", "PATH", "REASON", "USER", "WHERE"))

@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
+from textual.command import DiscoveryHit, Hit, Hits, Provider
+from textual.content import Content
+
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import BASIC, COMMON
-from textual.command import DiscoveryHit, Hit, Hits, Provider
-from textual.content import Content
 
 _KEYS_WIDTH = 8
 _NAMES_WIDTH = 14

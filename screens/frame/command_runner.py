@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from textual.message import Message
+
+from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
 from hsmctl.screens.state.command import UiCommand
 from hsmctl.screens.state.command_list import CHECK, REFRESH
 from hsmctl.screens.state.session_group import context_name
-from textual.message import Message
-
-from hsmctl.aws.mfa_codes import MFA_CODES
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow

@@ -15,6 +15,13 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
+from textual import on
+from textual.app import ComposeResult
+from textual.geometry import Size
+from textual.screen import Screen
+
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.state.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
@@ -28,13 +35,6 @@ from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import SCREEN_CSS
 from hsmctl.screens.widgets.tinted import TintedDetail
-from textual import on
-from textual.app import ComposeResult
-from textual.geometry import Size
-from textual.screen import Screen
-
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.text_format import pluralize
 
 if TYPE_CHECKING:
     from textual.types import CSSPathType

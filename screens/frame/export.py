@@ -12,15 +12,15 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.table import Table
 from textual.app import App
 
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.home_paths import expand_home
 from hsmctl.base.output_files import FileKind, write_output
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.table import Table
 
 FORMATS = ("csv", "json", "svg")
 _EXPORT = FileKind(mode=0o600, failure=Conflict)

@@ -14,6 +14,10 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from hsmctl.base.command import AwsCommand, Blank, Command, begins_with_aws, option_values, parts_of
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
 from hsmctl.screens.frame.unavailable_command import UI_EQUIVALENTS, read_line, why_refused
 from hsmctl.screens.state import command_list as commands
 from hsmctl.screens.state.background_threads import call
@@ -23,18 +27,12 @@ from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.window import TextWindow
-
-from hsmctl.base.command import AwsCommand, Blank, Command, begins_with_aws, option_values, parts_of
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fix import Fix
-from hsmctl.base.marks import Mark
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 
 if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.screens.frame.command_runner import CommandRunner
     from hsmctl.screens.frame.data_screen import DataScreen
-
-    from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
 _TITLES: Mapping[str, str] = {

@@ -9,19 +9,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.widgets.glyph import Spans, TextRole
-
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import instant
 from hsmctl.change.storage import Hold
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.sync.holds import ClusterHolds
 
 if TYPE_CHECKING:
-    from hsmctl.screens.frame.data_screen import DataScreen
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.frame.data_screen import DataScreen
 
 _HOLD_EFFECTS = (
     "Until you release the hold, hsmctl deletes no HSM or key of this cluster, and does not delete or migrate it.",

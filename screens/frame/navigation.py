@@ -16,9 +16,8 @@ from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.context_session import ShownToken
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.context_session import ShownToken
     from hsmctl.status.rules.problem import Problem
 
 _TOKEN_SCREENS = (KEY.name, SYNC.name)

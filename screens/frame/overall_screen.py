@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from textual import on
+
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.widgets.table import Table
-from textual import on
 
 
 class OverallScreen(BaseScreen):

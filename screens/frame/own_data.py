@@ -12,12 +12,6 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from hsmctl.screens.forms.access import takes_new_hosts
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.facts import error_lines
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from textual.geometry import Size
 
 from hsmctl.base.command import Command
@@ -26,6 +20,12 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.settings.clients import has_client_host
+from hsmctl.screens.forms.access import takes_new_hosts
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.detail import note_lines
+from hsmctl.screens.widgets.facts import error_lines
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen

@@ -17,13 +17,6 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
-from hsmctl.screens.state.session_group import context_name
-from hsmctl.screens.state.shared_forms import APPROVE
 from textual.worker import WorkerError
 
 from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
@@ -36,8 +29,20 @@ from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
+from hsmctl.screens.state.session_group import context_name
+from hsmctl.screens.state.shared_forms import APPROVE
 
 if TYPE_CHECKING:
+    from textual.worker import Worker
+
+    from hsmctl.app.form_fields import Field
+    from hsmctl.base.command import Command
+    from hsmctl.base.secret import Secret
     from hsmctl.screens.frame.base_screen import BaseScreen
     from hsmctl.screens.frame.session_app import SessionApp
     from hsmctl.screens.frame.settings_prompt import SettingsPrompt
@@ -45,11 +50,6 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.running_change import RunningChange
     from hsmctl.screens.widgets.confirm_window import Status
     from hsmctl.screens.widgets.wait_window import WaitWindow
-    from textual.worker import Worker
-
-    from hsmctl.app.form_fields import Field
-    from hsmctl.base.command import Command
-    from hsmctl.base.secret import Secret
 
 CANCELLED = "cancelled; nothing was changed"
 _HSM_ACTIONS = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
@@ -212,9 +212,8 @@ async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation:
 
 def _show_bring_up(screen: BaseScreen, window: WaitWindow, plan: Plan, cluster_id: str) -> None:
     """Open the wizard to follow a `cluster up`, unless that runs as the fix of another plan."""
-    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-
     from hsmctl.initialization.rules.up_steps import NOUN
+    from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
     if plan.noun == NOUN and not any(isinstance(below, ConfirmWindow) for below in screen.app.screen_stack):
         window.leave()
@@ -248,11 +247,10 @@ class _Review:
         A plan that adds or deletes HSMs can have two variants, between which the user chooses in the window. The first
         (`updating`) also updates the client hosts, and the second (`leaving_alone`) does not.
         """
+        from hsmctl.app import forms
         from hsmctl.screens.frame.plan_fixes import plan_fixes
         from hsmctl.screens.frame.settings_prompt import settings_prompt
         from hsmctl.screens.state.plan_wording import plan_advice
-
-        from hsmctl.app import forms
 
         connection = self._session.connection
         connection.logins.forget_refused()

@@ -11,6 +11,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from hsmctl.base.text_format import age, clock_time, list_names
 from hsmctl.screens.state.capitals import capital, sentence
 from hsmctl.screens.state.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
@@ -18,8 +19,6 @@ from hsmctl.screens.widgets.explained_table import ExplainedTable
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
-
-from hsmctl.base.text_format import age, clock_time, list_names
 
 if TYPE_CHECKING:
     from hsmctl.status.rules.problem import Problem

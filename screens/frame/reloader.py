@@ -15,12 +15,11 @@ from __future__ import annotations
 from collections.abc import Hashable
 from datetime import datetime, timedelta
 
+from hsmctl.base.errors import Denied, LoginBlocked, PinRefused
+from hsmctl.base.marks import Mark
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.fleet_state import FleetState
-
-from hsmctl.base.errors import Denied, LoginBlocked, PinRefused
-from hsmctl.base.marks import Mark
 
 
 class Reloader:

@@ -9,6 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from textual.app import ComposeResult
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.command import UiCommand
@@ -34,11 +39,6 @@ from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
-from textual.app import ComposeResult
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.settings import ContextKind
-from hsmctl.base.text_format import age, pluralize
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.operation_strip import OperationStrip

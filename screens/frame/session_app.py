@@ -19,6 +19,12 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from textual.signal import Signal
+from textual.worker import Worker
+
+from hsmctl.base.command import Advice
+from hsmctl.base.errors import HsmctlError
+from hsmctl.connection import Connection
 from hsmctl.screens.state.background_commands import BackgroundCommands
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState
@@ -29,18 +35,12 @@ from hsmctl.screens.state.preferences import Preferences, PreferencesFile, usabl
 from hsmctl.screens.state.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.base_app import BaseApp
-from textual.signal import Signal
-from textual.worker import Worker
-
-from hsmctl.base.command import Advice
-from hsmctl.base.errors import HsmctlError
-from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.sync_check import CheckOptions
     from textual.timer import Timer
 
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.sync_check import CheckOptions
 
 LAB_EVERY = 15.0
 """Seconds between two refreshes in the lab."""

@@ -12,19 +12,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl.app.form_fields import FieldValues, FormAnswer
+from hsmctl.base.errors import HsmctlError
 from hsmctl.screens.forms.advised_settings import set_advised, settings_form
 from hsmctl.screens.state.saved_settings import is_saved, save_settings, use_until_quit
 from hsmctl.screens.state.setting_advice import offered_settings
 from hsmctl.screens.widgets.form_window import FormWindow
 
-from hsmctl.app.form_fields import FieldValues, FormAnswer
-from hsmctl.base.errors import HsmctlError
-
 if TYPE_CHECKING:
-    from hsmctl.screens.frame.session_app import SessionApp
-
     from hsmctl.base.command import Command
     from hsmctl.connection import Connection
+    from hsmctl.screens.frame.session_app import SessionApp
 
 
 @dataclass(frozen=True, slots=True)

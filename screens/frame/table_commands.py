@@ -10,9 +10,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from hsmctl.screens.widgets.table import SortOrder
-
 from hsmctl.base.errors import UsageError
+from hsmctl.screens.widgets.table import SortOrder
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.session_app import SessionApp

@@ -6,9 +6,10 @@ Each further press moves on to the next panel, and after the last one the normal
 
 from __future__ import annotations
 
-from hsmctl.screens.widgets.panel import Panel
 from textual.screen import Screen
 from textual.widget import Widget
+
+from hsmctl.screens.widgets.panel import Panel
 
 
 class Zoom:

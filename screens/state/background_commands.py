@@ -9,10 +9,9 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.screens.state.background_threads import wait_for
 from hsmctl.screens.state.hints import error_text
-
-from hsmctl.base.errors import HsmctlError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

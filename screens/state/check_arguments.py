@@ -8,11 +8,11 @@ from __future__ import annotations
 import shlex
 
 import click
-from hsmctl.screens.state.sync_check import CheckOptions
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
+from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.sync.check_sources import choose_sources
 from hsmctl.sync.checks import SyncChecks
 from hsmctl.sync.commands.sync import check_sync

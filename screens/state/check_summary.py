@@ -10,10 +10,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.screens.state.mark_rank import rank
-
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.comparison_problems import comparison_problems, reason_of
 from hsmctl.status.rules.problem import Problem

@@ -11,14 +11,6 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.signs import (
-    NO_FINDING,
-    client_subject,
-    sign_of,
-)
-
 from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Cluster
@@ -39,6 +31,13 @@ from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe, past_probes
+from hsmctl.screens.state.fleet_state import KnownProblems
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    client_subject,
+    sign_of,
+)
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 

@@ -8,6 +8,8 @@ cluster without problems shows "in progress" until its status has been read and 
 
 from __future__ import annotations
 
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.short_names import state_word
@@ -18,9 +20,6 @@ from hsmctl.screens.state.signs import (
     sign_of,
 )
 from hsmctl.screens.state.sync_check import SyncCheck
-
-from hsmctl.aws.cluster import Cluster, Hsm, HsmState
-from hsmctl.base.marks import Mark, Tone
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause, Problem, rank_problems
 from hsmctl.status.rules.region_problems import slow_aws_problem, unread_region_problem

@@ -11,6 +11,10 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import instant, pluralize
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.screens.state.capitals import sentence
 from hsmctl.screens.state.cluster_problems import (
     causes_of,
@@ -32,11 +36,6 @@ from hsmctl.screens.state.signs import (
     sign_of,
 )
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import instant, pluralize
-from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.status.rules.certificate_findings import unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic

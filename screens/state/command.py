@@ -11,14 +11,14 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from hsmctl.screens.state.capitals import label_text
-from hsmctl.screens.state.completion import paths
 from textual.binding import Binding, BindingType
 
-if TYPE_CHECKING:
-    from hsmctl.screens.state.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.capitals import label_text
+from hsmctl.screens.state.completion import paths
 
+if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.context_session import ContextSession, ShownToken
 
 
 class CommandTarget(Protocol):

@@ -9,9 +9,8 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from pathlib import Path
 
-from hsmctl.screens.state.file_lookups import FILES
-
 from hsmctl.base.home_paths import expand_home
+from hsmctl.screens.state.file_lookups import FILES
 
 MAX_FOLDER_ENTRIES = 500
 """The largest number of entries that are read from one folder."""

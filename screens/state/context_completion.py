@@ -12,8 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hsmctl.screens.state.typed_settings import LOCAL, client_entry
-
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import SourceKind
@@ -24,6 +22,7 @@ from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.loader import context_from, read
 from hsmctl.base.settings.typed import typed_settings, typed_value
 from hsmctl.host.rules.user import check_name
+from hsmctl.screens.state.typed_settings import LOCAL, client_entry
 
 _SOURCE_KINDS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
 _SOURCE_KINDS_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"

@@ -27,6 +27,13 @@ from datetime import datetime, timedelta
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from hsmctl.base.conveniences import Conveniences
+from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.evidence import Ok, Outcome
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings.clients import has_client_host
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.connection import Connection
 from hsmctl.screens.state.arming import Arming
 from hsmctl.screens.state.background_threads import call, stream
 from hsmctl.screens.state.check_logins import may_check_unasked, may_repeat_unasked, needs_typed_password
@@ -41,26 +48,17 @@ from hsmctl.screens.state.status_reads import (
     running_elsewhere,
 )
 
-from hsmctl.base.conveniences import Conveniences
-from hsmctl.base.errors import HsmctlError, Unreachable
-from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.settings import ContextKind
-from hsmctl.base.settings.clients import has_client_host
-from hsmctl.base.settings.tokens import has_only_tokens
-from hsmctl.connection import Connection
-
 if TYPE_CHECKING:
-    from hsmctl.screens.state.known_facts import HostChecks, KnownFacts
-    from hsmctl.screens.state.outside_changes import Circumstances
-    from hsmctl.screens.state.running_change import RunningChange
-    from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
-
     from hsmctl.aws.cluster import Backup, Cluster
     from hsmctl.base.settings.entries import TokenEntry
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.screens.state.known_facts import HostChecks, KnownFacts
+    from hsmctl.screens.state.outside_changes import Circumstances
+    from hsmctl.screens.state.running_change import RunningChange
+    from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
     from hsmctl.state.rules.observation import Memory
 
 SLOW_SECONDS = 1.5
@@ -657,10 +655,9 @@ class ContextSession:
             events: Starts the operation and yields its events.
             done: The number of steps that were finished before, if the operation is resumed.
         """
-        from hsmctl.screens.state.running_change import RunningChange, with_error, with_event
-
         from hsmctl.change.rules.event import StepDone
         from hsmctl.change.saving import has_saved
+        from hsmctl.screens.state.running_change import RunningChange, with_error, with_event
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)

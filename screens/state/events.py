@@ -13,14 +13,13 @@ from datetime import datetime
 from itertools import groupby
 from typing import Any
 
-from hsmctl.screens.state.capitals import capital
-
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import clock_time
 from hsmctl.change.rules.operation import operations
 from hsmctl.connection import Connection
+from hsmctl.screens.state.capitals import capital
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.event_actions import KEY_GENERATED, join_into_actions, with_parts
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent

@@ -12,12 +12,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.running_change import RunningChange
-    from hsmctl.screens.state.sync_check import SyncCheck
-
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
     from hsmctl.change.storage import Hold
+    from hsmctl.screens.state.running_change import RunningChange
+    from hsmctl.screens.state.sync_check import SyncCheck
     from hsmctl.status.rules.facts import Facts
     from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus

@@ -9,14 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.mark_rank import rank
-
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits

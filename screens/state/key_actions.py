@@ -7,7 +7,6 @@ out.
 from __future__ import annotations
 
 from hsmctl.screens.state.key_rows import KeyGroupRow
-
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, possible_uses
 
 NEEDED_USES = {

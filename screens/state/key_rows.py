@@ -13,17 +13,6 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.signs import (
-    NO_FINDING,
-    deciding_problem,
-    key_subject,
-    sign_of,
-    tab_subject,
-)
-from hsmctl.screens.state.sync_check import SyncCheck
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
@@ -46,6 +35,16 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, WaivedKey
 from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.key.rules.sharing import Reports, reports_of, users_of
+from hsmctl.screens.state.fleet_state import KnownProblems
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.signs import (
+    NO_FINDING,
+    deciding_problem,
+    key_subject,
+    sign_of,
+    tab_subject,
+)
+from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.key_listing import KeyListings

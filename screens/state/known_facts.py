@@ -13,10 +13,6 @@ from datetime import datetime
 from operator import is_
 from typing import Any, NamedTuple
 
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.state.watched_repairs import WatchedRepairs
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings import Context
@@ -24,6 +20,9 @@ from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.parked import intended_size
 from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.watched_repairs import WatchedRepairs
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster

@@ -14,11 +14,10 @@ from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.stopped_lab import LAB_STOPPED, is_lab_stopped, with_lab_stopped
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.sync_check import CheckOptions
-
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.secret import Source
     from hsmctl.connection import Connection
+    from hsmctl.screens.state.sync_check import CheckOptions
 
 
 class LabSession(ContextSession):

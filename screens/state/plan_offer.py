@@ -11,14 +11,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.command import UiCommand
-
     from hsmctl.app.form_fields import Field
     from hsmctl.app.plan_secrets import SecretQuestion
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.command import Command
     from hsmctl.base.settings import Context
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.screens.state.command import UiCommand
 
 
 class PlanFix(NamedTuple):

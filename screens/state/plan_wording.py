@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from hsmctl.screens.state.window_wording import WindowWording
-
 from hsmctl.app.form_fields import Field
 from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_of
 from hsmctl.base.settings import Context
@@ -22,6 +20,7 @@ from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.state.window_wording import WindowWording
 
 HSM_CHANGES = {str(ClusterAction.CREATE_HSM): 1, str(ClusterAction.DELETE_HSM): -1}
 """By the action of a step: how it changes the number of HSMs."""

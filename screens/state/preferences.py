@@ -13,9 +13,8 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 
-from hsmctl.screens.state.background_threads import call
-
 from hsmctl.base.private_files import set_aside, write_private
+from hsmctl.screens.state.background_threads import call
 
 VERSION = 1
 LINES = 200

@@ -15,8 +15,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from hsmctl.screens.state.mark_rank import rank
-
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize
@@ -26,6 +24,7 @@ from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
+from hsmctl.screens.state.mark_rank import rank
 from hsmctl.status.rules.facts import ClientReach
 
 Answer = ProbeResult | HsmctlError

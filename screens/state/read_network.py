@@ -10,11 +10,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.reachability import Reachability, lacks_admission
-from hsmctl.screens.state.shell_commands import for_shell
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Ok
@@ -25,6 +20,10 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
 from hsmctl.net.links import LinkHistories, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.reachability import Reachability, lacks_admission
+from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.status.client_reach import families_of, reach_by_paths
 
 

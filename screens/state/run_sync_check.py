@@ -14,14 +14,13 @@ from datetime import timedelta
 from functools import partial
 from time import monotonic
 
-from hsmctl.screens.state.background_threads import call, stream_calls
-from hsmctl.screens.state.check_summary import CheckSummary, summarize
-from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
-
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.connection import Connection
+from hsmctl.screens.state.background_threads import call, stream_calls
+from hsmctl.screens.state.check_summary import CheckSummary, summarize
+from hsmctl.screens.state.sync_check import CheckOptions, SyncCheck
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.checks import KnownTarget, Progress, SyncChecks
 from hsmctl.sync.rules.history import history_scope

@@ -10,8 +10,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
-from hsmctl.screens.state.step_counter import position_text
-
 from hsmctl.base.command import Command, commands_in
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.event import (
@@ -25,6 +23,7 @@ from hsmctl.change.rules.event import (
 )
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
+from hsmctl.screens.state.step_counter import position_text
 
 MAX_MESSAGES = 200
 """Largest number of log lines kept for each operation."""

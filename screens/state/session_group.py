@@ -13,16 +13,15 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.settings import ContextKind
+from hsmctl.connection import Connection
 from hsmctl.screens.state.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.lab_session import LabSession
 from hsmctl.screens.state.other_contexts import OtherContexts
 from hsmctl.screens.state.shell_commands import for_shell
-
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.settings import ContextKind
-from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster

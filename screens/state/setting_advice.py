@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hsmctl.screens.state.capitals import label_text
-
 from hsmctl.base.command import Blank, Command, commands_in
 from hsmctl.base.settings.hints import ADD_CLIENT, BLANKS
+from hsmctl.screens.state.capitals import label_text
 
 SET = "config set"
 _SAFETY_SETTINGS = frozenset({"read_only", "protect"})

@@ -13,11 +13,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from functools import partial
 
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
 from hsmctl.screens.state.problem_screens import is_subject_of, screen_of
-
-from hsmctl.base.marks import Mark, Tone
 from hsmctl.status.rules.problem import Problem, StatusTopic
 
 Subject = Callable[[Problem], bool]

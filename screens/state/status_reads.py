@@ -18,10 +18,9 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.known_facts import HostChecks
-
     from hsmctl.aws.cluster import Cluster
     from hsmctl.change.rules.operation import Operation
+    from hsmctl.screens.state.known_facts import HostChecks
     from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.fleet_state import FleetState
-
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Unreachable
+from hsmctl.screens.state.fleet_state import FleetState
 
 if TYPE_CHECKING:
     from hsmctl.connection import Connection

@@ -16,9 +16,8 @@ from hsmctl.base.evidence import Outcome
 from hsmctl.sync.rules.request import SyncRequest
 
 if TYPE_CHECKING:
-    from hsmctl.screens.state.check_summary import CheckSummary
-
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.check_summary import CheckSummary
     from hsmctl.state.rules.observation import Memory
     from hsmctl.state.rules.past_check import PastCheck
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport

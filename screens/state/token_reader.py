@@ -11,13 +11,12 @@ from collections import defaultdict
 from collections.abc import Hashable
 from functools import partial
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.context_session import ShownToken
-
 from hsmctl.base.errors import Denied, PinError
 from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.token.rules.mechanism import TokenFacts
 
 

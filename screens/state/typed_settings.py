@@ -16,8 +16,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hsmctl.screens.state.shell_commands import for_shell
-
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, command_line, first
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Conflict, UsageError
@@ -27,6 +25,7 @@ from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.loader import context_from, read
 from hsmctl.base.settings.typed import typed_settings
 from hsmctl.connection import Connection
+from hsmctl.screens.state.shell_commands import for_shell
 
 ADDRESS = "ssh"
 """The name of the field with the SSH address; it is filled only for a new host."""

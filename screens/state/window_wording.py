@@ -15,10 +15,6 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
 
-from hsmctl.screens.state.hints import error_hint
-from hsmctl.screens.state.setting_advice import SET, adds_client_host, settings_in, settings_in_words
-from hsmctl.screens.state.shell_commands import for_shell
-
 from hsmctl.app.form_fields import Field, FieldKind, Form
 from hsmctl.base.command import (
     Advice,
@@ -34,6 +30,9 @@ from hsmctl.base.command import (
 )
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.settings import Context
+from hsmctl.screens.state.hints import error_hint
+from hsmctl.screens.state.setting_advice import SET, adds_client_host, settings_in, settings_in_words
+from hsmctl.screens.state.shell_commands import for_shell
 
 _TO_NEW_CLIENT = "press esc, then @ and +"
 _TO_SETTINGS = "press ^s"

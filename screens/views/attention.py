@@ -8,6 +8,9 @@ from __future__ import annotations
 from datetime import datetime
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.problem_panel import problem_columns, problem_keys, show_problems
@@ -20,9 +23,6 @@ from hsmctl.screens.widgets.facts import problem_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tiles import tile_lines
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster
 from hsmctl.status.rules.problem import Problem
 
 

@@ -12,6 +12,20 @@ from functools import partial
 from itertools import groupby
 from typing import ClassVar
 
+from textual import on, work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, instant, join_first_names
+from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
+from hsmctl.connection import Connection
+from hsmctl.posture.rules.backup_rules import OLDEST_COPY
+from hsmctl.posture.rules.facts import BackupCopies
+from hsmctl.recovery.rules.proof import PROOF_AGE
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
@@ -28,20 +42,6 @@ from hsmctl.screens.widgets.facts import muted_lines, section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
 from hsmctl.screens.widgets.table import Table
-from textual import on, work
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, instant, join_first_names
-from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
-from hsmctl.connection import Connection
-from hsmctl.posture.rules.backup_rules import OLDEST_COPY
-from hsmctl.posture.rules.facts import BackupCopies
-from hsmctl.recovery.rules.proof import PROOF_AGE
 from hsmctl.status.rules.problem import StatusTopic
 
 COPY = form_command("copy_backup", "copy a backup to another region", "backup", "copy")._replace(

@@ -12,6 +12,22 @@ from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
+from textual import work
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import age
+from hsmctl.base.time_limit import end_of_limit
+from hsmctl.connection import Connection
+from hsmctl.host.rules.probe import PORTS, probe_targets
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.frame.row_data import RowData
@@ -44,22 +60,6 @@ from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual import work
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Ok
-from hsmctl.base.findings import FindingLevel
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age
-from hsmctl.base.time_limit import end_of_limit
-from hsmctl.connection import Connection
-from hsmctl.host.rules.probe import PORTS, probe_targets
-from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.past_probe import PastProbe
 
 ADD = ADD_CLIENT._replace(label="add")
 REMOVE = form_command(

@@ -9,6 +9,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.base.findings import FindingLevel
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.integration.checks import IntegrationChecks
+from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
@@ -23,16 +33,6 @@ from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.base.findings import FindingLevel
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
-from hsmctl.base.time_limit import seconds_left
-from hsmctl.integration.checks import IntegrationChecks
-from hsmctl.integration.rules.finding import CheckedIntegration, summary, worst
 
 _NO_INTEGRATION_LINES: tuple[Spans, ...] = (
     (("No server or program is set up yet.", TextRole.STRONG),),

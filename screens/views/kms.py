@@ -10,6 +10,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import instant, pluralize
+from hsmctl.kms.key_reading import KmsKeyReader
+from hsmctl.kms.rules.key import KmsKey
+from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
+from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
@@ -28,18 +40,6 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import Fact, command_lines, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
-from hsmctl.base.evidence import Ok
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, pluralize
-from hsmctl.kms.key_reading import KmsKeyReader
-from hsmctl.kms.rules.key import KmsKey
-from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
-from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
 
 _FIX_BY_STATE = {FAILED: ":repair_store", DISCONNECTED: ":connect_store"}
 

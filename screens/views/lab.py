@@ -14,6 +14,19 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import ClassVar
 
+from rich.cells import cell_len
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, pluralize
+from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.lab_client.lab import LabRunner
+from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode, LabStatus
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
@@ -32,19 +45,6 @@ from hsmctl.screens.widgets.facts import muted_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
-from rich.cells import cell_len
-from textual import work
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, pluralize
-from hsmctl.lab_client.io.lab_program import LabProgram
-from hsmctl.lab_client.lab import LabRunner
-from hsmctl.lab_client.values import LabFault, LabFaultKind, LabNode, LabStatus
 
 _STATE_MARKS = {"running": Mark.REPORTED, "building": Mark.PENDING, "stopped": Mark.UNPROVEN}
 _NETWORK_FAULTS = ("net",)

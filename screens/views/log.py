@@ -12,6 +12,11 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.pem import from_hex
+from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
@@ -27,11 +32,6 @@ from hsmctl.screens.widgets.detail import fact_lines, heading
 from hsmctl.screens.widgets.facts import Fact, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.pem import from_hex
-from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.token.rules.key import text
 
 _HIDDEN_FIELDS = ("v", "kind", "at", "previous", "caller", "os_user", "sudo_user", "source", "pid", "operation", "plan")

@@ -14,6 +14,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import unfinished_beside_clusters
@@ -27,10 +31,6 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
 from hsmctl.status.rules.alerts import FINDING_ALERTS, FindingAlert
 from hsmctl.status.rules.problem import Problem, StatusSeverity
 

@@ -13,6 +13,18 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import ClassVar
 
+from textual import work
+from textual.geometry import Size
+
+from hsmctl.app.left_behind import LeftBehind, left_behind_lines
+from hsmctl.app.plans import leaves_behind
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, elapsed_text, instant, pluralize
+from hsmctl.change.rules.operation import Operation, OperationState, StepState
+from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.plan_rows import row_state
+from hsmctl.cluster.rules.takeover import takeover_warning_after
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.plan_change import confirm_and_resume
@@ -36,18 +48,6 @@ from hsmctl.screens.widgets.plan_text import number_labels, plan_lines
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.result_window import ResultWindow
 from hsmctl.screens.widgets.table import Table
-from textual import work
-from textual.geometry import Size
-
-from hsmctl.app.left_behind import LeftBehind, left_behind_lines
-from hsmctl.app.plans import leaves_behind
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, elapsed_text, instant, pluralize
-from hsmctl.change.rules.operation import Operation, OperationState, StepState
-from hsmctl.change.rules.plan import Plan
-from hsmctl.change.rules.plan_rows import row_state
-from hsmctl.cluster.rules.takeover import takeover_warning_after
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

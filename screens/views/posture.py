@@ -6,6 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import instant, pluralize
+from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
+from hsmctl.posture.rules.judge import PostureResult
+from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
@@ -21,15 +30,6 @@ from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import command_lines, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, pluralize
-from hsmctl.posture.posture import PostureChecks, PostureOptions, PostureReport
-from hsmctl.posture.rules.judge import PostureResult
-from hsmctl.posture.rules.observation import PostureOutcome
 
 _OUTCOME_LABELS = {PostureOutcome.BROKEN: "failed", PostureOutcome.KEPT: "passed", PostureOutcome.NOT_APPLICABLE: "n/a"}
 

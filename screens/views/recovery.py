@@ -11,20 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import ClassVar, NamedTuple
 
-from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
-from hsmctl.screens.frame.fix import fix_title
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.views.backups import DRILL
-from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.facts import command_lines, finding_lines, muted_lines, status_line
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.table import Table
 from textual import work
 from textual.geometry import Size
 
@@ -42,6 +28,20 @@ from hsmctl.recovery.report import RecoveryReports
 from hsmctl.recovery.rules.finding import RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.what_if import losses, simulate_loss
 from hsmctl.recovery.what_if import WhatIfs
+from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
+from hsmctl.screens.frame.fix import fix_title
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.command import UiCommand, form_command
+from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.views.backups import DRILL
+from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import heading
+from hsmctl.screens.widgets.facts import command_lines, finding_lines, muted_lines, status_line
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
 
 FORMS = (
     form_command(

@@ -11,6 +11,14 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.app.team import Team, TeamStatus
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings.hints import STATE_URL, config_set
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
@@ -25,14 +33,6 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import error_details, error_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.app.team import Team, TeamStatus
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.base.settings.hints import STATE_URL, config_set
-from hsmctl.base.text_format import age, pluralize
 from hsmctl.state.shared_locks import TeamLock
 
 UNLOCK = form_command("break_lock", "break the selected lock", "team", "unlock")._replace(key="ctrl+d")

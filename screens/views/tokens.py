@@ -15,6 +15,16 @@ from datetime import datetime
 from functools import partial
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Denied, HsmctlError
+from hsmctl.base.evidence import Failed, Ok, value_or
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.settings import Context
+from hsmctl.base.settings.hints import FILE, NAME, set_token
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.command_runner import HandedOver
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.row_data import RowData
@@ -32,16 +42,6 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied, HsmctlError
-from hsmctl.base.evidence import Failed, Ok, value_or
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.settings import Context
-from hsmctl.base.settings.hints import FILE, NAME, set_token
-from hsmctl.base.text_format import pluralize
 from hsmctl.token.rules.mechanism import TokenFacts
 
 _MECHANISMS = MECHANISMS._replace(key="i")

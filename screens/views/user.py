@@ -12,6 +12,22 @@ from functools import partial
 from itertools import groupby, islice
 from typing import ClassVar
 
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.access.approval_signing import ApprovalSigner
+from hsmctl.access.quorum import Quorums, QuorumState
+from hsmctl.access.user import UserAccounts, Users
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
+from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest_quorum_value
+from hsmctl.host.rules.reported import connected_hsms
+from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, UserDefect
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
@@ -38,22 +54,6 @@ from hsmctl.screens.widgets.facts import Fact, finding_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
-from textual import work
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.access.approval_signing import ApprovalSigner
-from hsmctl.access.quorum import Quorums, QuorumState
-from hsmctl.access.user import UserAccounts, Users
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied, HsmctlError, UsageError
-from hsmctl.base.fix import Fix
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
-from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest_quorum_value
-from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, UserDefect
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import EventSource, Timeline
 

@@ -9,13 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import ClassVar
 
-from hsmctl.screens.state.command import Offer, UiCommand, keycaps
-from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.glyph import Spans, TextRole, content
-from hsmctl.screens.widgets.grouped_table import GroupedTable
-from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.window import ReadingWindow
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -25,6 +18,13 @@ from textual.events import Key, Paste
 from textual.widgets import Static
 
 from hsmctl.base.text_format import printable
+from hsmctl.screens.state.command import Offer, UiCommand, keycaps
+from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content
+from hsmctl.screens.widgets.grouped_table import GroupedTable
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.window import ReadingWindow
 
 _ROWS_BY_KEY = {"j": 1, "k": -1, "g": -1_000, "G": 1_000}
 _NO_MATCH = ((("Nothing matches; backspace shortens the filter.", TextRole.MUTED),),)

@@ -8,11 +8,6 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from hsmctl.screens.state.arming import Arming
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
-from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Window
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -20,6 +15,11 @@ from textual.containers import Horizontal, Vertical
 from textual.widgets import Button, Input, Static
 
 from hsmctl.base.errors import Denied
+from hsmctl.screens.state.arming import Arming
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Window
 
 
 class AllowWindow(Window[bool]):

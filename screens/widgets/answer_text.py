@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from hsmctl.screens.widgets.column import wrap_spans
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
-
 from hsmctl.app.form_fields import FormAnswer, ResultSummary
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import printable
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 
 _MARKS = {mark.glyph: mark for mark in Mark}
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-
 from hsmctl.base.marks import Mark
 from hsmctl.host.rules.quorum import ApprovalBundle
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 SOON = timedelta(minutes=2)
 """The remaining time below which the countdown turns red."""

@@ -10,13 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import ClassVar
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.widgets.approval_text import signature_lines
-from hsmctl.screens.widgets.clipboard import copy_text
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
-from hsmctl.screens.widgets.window import Frame, ReadingWindow
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Static
@@ -25,6 +18,13 @@ from hsmctl.access.approval_signing import ApprovalSigner
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.widgets.approval_text import signature_lines
+from hsmctl.screens.widgets.clipboard import copy_text
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.window import Frame, ReadingWindow
 
 _KEYS = ("s signs here", "y copies the command", "esc leaves it running")
 

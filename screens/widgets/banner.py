@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
-from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, chip
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, chip
 
 _TINTS = {
     **dict.fromkeys((TextRole.GOOD, TextRole.GOOD_CHIP), "-good"),

@@ -10,12 +10,6 @@ from __future__ import annotations
 from signal import SIGHUP
 from typing import TYPE_CHECKING, TypeVar
 
-from hsmctl.screens.signals import terminal_is_gone
-from hsmctl.screens.widgets.glyph import AsciiFilter
-from hsmctl.screens.widgets.key_queue import KeyQueue
-from hsmctl.screens.widgets.notification import TimelyNotification
-from hsmctl.screens.widgets.palette import Palette
-from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 from textual._context import active_message_pump
 from textual.app import App, ScreenStackError
 from textual.css.query import NoMatches
@@ -25,6 +19,13 @@ from textual.filter import LineFilter
 from textual.notifications import Notify
 from textual.screen import Screen
 from textual.worker import WorkerFailed
+
+from hsmctl.screens.signals import terminal_is_gone
+from hsmctl.screens.widgets.glyph import AsciiFilter
+from hsmctl.screens.widgets.key_queue import KeyQueue
+from hsmctl.screens.widgets.notification import TimelyNotification
+from hsmctl.screens.widgets.palette import Palette
+from hsmctl.screens.widgets.theme import DARK, THEMES, mixed_colours
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

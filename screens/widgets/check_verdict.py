@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.evidence import Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, pluralize, user_names
 from hsmctl.screens.state.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
 from hsmctl.screens.state.context_session import ShownToken
 from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
@@ -16,11 +20,6 @@ from hsmctl.screens.state.signs import (
 from hsmctl.screens.state.sync_check import SyncCheck
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.evidence import Ok
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, pluralize, user_names
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _NO_DIFFERENCE = "no difference seen"

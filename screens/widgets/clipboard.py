@@ -12,8 +12,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from hsmctl.screens.state.background_threads import call
 from textual.app import App
+
+from hsmctl.screens.state.background_threads import call
 
 _XCLIP = ("xclip", "-selection", "clipboard")
 _PROGRAMS = (("pbcopy",), ("wl-copy",), _XCLIP)

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from textwrap import wrap
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
 from rich.cells import cell_len, set_cell_size
 
 from hsmctl.base.text_format import printable, shorten
+from hsmctl.screens.widgets.glyph import FILLED, Span, Spans, TextRole
 
 Item = TypeVar("Item")
 

@@ -21,20 +21,6 @@ from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
-from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
-from hsmctl.screens.state.step_counter import has_phases, numbered_rows, rows_by_phase
-from hsmctl.screens.widgets import plan_text
-from hsmctl.screens.widgets.column import wrap_spans
-from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.field_controls import Check
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
-from hsmctl.screens.widgets.key_queue import key_queue_of
-from hsmctl.screens.widgets.password_fields import PasswordFields
-from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -52,6 +38,20 @@ from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
+from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
+from hsmctl.screens.state.step_counter import has_phases, numbered_rows, rows_by_phase
+from hsmctl.screens.widgets import plan_text
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.field_controls import Check
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
+from hsmctl.screens.widgets.password_fields import PasswordFields
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
 
 if TYPE_CHECKING:
     from hsmctl.app.form_fields import Field

@@ -10,9 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat, zip_longest
 from typing import Self
 
-from hsmctl.screens.widgets.column import fit_spans, wrap_text
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters
-from hsmctl.screens.widgets.span_painter import SpanPainter
 from textual.content import Content
 from textual.filter import LineFilter
 from textual.geometry import Region, Size
@@ -20,6 +17,9 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.widgets.column import fit_spans, wrap_text
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, needed_filters
+from hsmctl.screens.widgets.span_painter import SpanPainter
 
 _AUTO_HEIGHT_LINES = 100
 """Number of lines offered to a pane whose height follows its text."""

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from typing import TypeVar
 
+from textual.geometry import Size
+from textual.strip import Strip
+
 from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-from textual.strip import Strip
 
 Item = TypeVar("Item")
 

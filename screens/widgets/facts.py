@@ -8,6 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Certificates, Cluster, Hsm
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import instant
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.short_names import cluster_name
@@ -16,12 +22,6 @@ from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.repair_text import repair_lines
 from hsmctl.screens.widgets.tinted import tinted
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Certificates, Cluster, Hsm
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import instant
 from hsmctl.status.rules.problem import Cause, Problem
 
 Fact = tuple[str, str]

@@ -16,10 +16,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import ClassVar
 
-from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
-from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
-from hsmctl.screens.widgets.picker import Picker
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -33,6 +29,10 @@ from hsmctl.app.form_choices import choice_words
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Layout, prepare_initial_form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.screens.state.file_lookups import FILES
+from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
+from hsmctl.screens.widgets.picker import Picker
 
 Control = Picker | Choice | Check
 _LABEL_WIDTH = 12

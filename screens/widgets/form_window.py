@@ -16,6 +16,15 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+from textual import on, work
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.containers import VerticalGroup
+from textual.widgets import Button, Static
+
+from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark
 from hsmctl.screens.state.background_threads import start, wait_for
 from hsmctl.screens.state.typed_settings import shell_line
 from hsmctl.screens.state.window_wording import WindowWording
@@ -26,15 +35,6 @@ from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
 from hsmctl.screens.widgets.window import SHORT, TOO_EARLY, Frame, Window, button_row
-from textual import on, work
-from textual.app import ComposeResult
-from textual.binding import Binding, BindingType
-from textual.containers import VerticalGroup
-from textual.widgets import Button, Static
-
-from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout
-from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.marks import Mark
 
 if TYPE_CHECKING:
     from hsmctl.base.command import Command

@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
+from textual.strip import Strip
+
 from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.table import Table
-from textual.strip import Strip
 
 Item = TypeVar("Item")
 

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import NamedTuple
 
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 from rich.cells import cell_len
 from textual import events
 from textual.content import Content
@@ -20,6 +18,8 @@ from textual.message import Message
 from textual.widget import Widget
 
 from hsmctl.base.text_format import shorten
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 
 _MIN_NAME_WIDTH = 7
 """The width below which a name in the header is not shortened."""

@@ -5,13 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import ClassVar
 
-from hsmctl.screens.state.command import Offer, UiCommand
-from hsmctl.screens.state.command_list import COMMON, SECTIONS
-from hsmctl.screens.widgets.column import wrap_text
-from hsmctl.screens.widgets.detail import Detail, side_by_side
-from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.window import ReadingWindow
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import VerticalScroll
@@ -19,6 +12,13 @@ from textual.content import Content
 
 from hsmctl.base.marks import SIGNS
 from hsmctl.base.row_filter import GRAMMAR
+from hsmctl.screens.state.command import Offer, UiCommand
+from hsmctl.screens.state.command_list import COMMON, SECTIONS
+from hsmctl.screens.widgets.column import wrap_text
+from hsmctl.screens.widgets.detail import Detail, side_by_side
+from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.window import ReadingWindow
 
 _MIN_WIDTH_FOR_TWO_COLUMNS = 130
 """Width from which sections are shown in two columns."""

@@ -17,12 +17,13 @@ from functools import partial
 from time import monotonic
 from typing import Any, cast
 
-from hsmctl.screens.widgets.table import Table
-from hsmctl.screens.widgets.theme import COVER
 from textual.app import App
 from textual.dom import DOMNode
 from textual.errors import NoWidget
 from textual.events import Callback, Key, MouseEvent, MouseUp, Paste
+
+from hsmctl.screens.widgets.table import Table
+from hsmctl.screens.widgets.theme import COVER
 
 BURST = 0.05
 """Keys that follow each other within this many seconds are one burst."""

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
-
 from hsmctl.base.marks import SIGNS, Mark
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 
 
 def legend(width: int, marks: Iterable[Mark] = SIGNS) -> list[Spans]:

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
-from hsmctl.screens.widgets.column import align_left_and_right
-from hsmctl.screens.widgets.detail import Detail, note_lines
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
-from hsmctl.screens.widgets.panel import Panel
-from hsmctl.screens.widgets.plot import is_worth_plotting, values_by_column
 from textual.geometry import Size
 from textual.widgets import Sparkline
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, clock_time
+from hsmctl.screens.widgets.column import align_left_and_right
+from hsmctl.screens.widgets.detail import Detail, note_lines
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.panel import Panel
+from hsmctl.screens.widgets.plot import is_worth_plotting, values_by_column
 
 _PLOT_POINTS = 480
 """Number of values given to the plot; more than any terminal has room for."""

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import elapsed_text, pluralize, shorten
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.command_list import OPERATION
 from hsmctl.screens.state.running_change import RunningChange
@@ -16,9 +18,6 @@ from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import elapsed_text, pluralize, shorten
 
 _MOST_LINES = 2
 _MIN_STEP_WIDTH = 16

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.widgets.column import wrap_text
-from hsmctl.screens.widgets.glyph import TextRole, content
 from textual.containers import HorizontalGroup
 from textual.widgets import Input, Static
 
 from hsmctl.app.plan_secrets import SecretQuestion
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import shorten
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.widgets.column import wrap_text
+from hsmctl.screens.widgets.glyph import TextRole, content
 
 _LONGEST_LABEL = 42
 

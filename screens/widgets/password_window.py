@@ -10,10 +10,6 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, ClassVar
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
-from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window
 from textual.app import App, ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
@@ -22,6 +18,10 @@ from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Frame, Window
 
 OPEN_SECONDS = 120.0
 """The time after which an unanswered window closes as if it were cancelled."""

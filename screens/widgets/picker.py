@@ -10,13 +10,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from hsmctl.screens.state.completion import Completion, paths
-from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 from textual.events import Click, Focus
 from textual.message import Message
 from textual.widgets import Input, Static
 
 from hsmctl.app.form_fields import Field, FieldKind, Pick
+from hsmctl.screens.state.completion import Completion, paths
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 
 _VISIBLE_ROWS = 7
 """Largest number of entries in sight."""

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.hints import error_text
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
 
 
 def result_lines(run: RunningChange) -> Iterator[Spans]:

@@ -9,10 +9,9 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from math import ceil
 
+from hsmctl.aws.metrics import Sample
 from hsmctl.screens.widgets.column import merge_spans
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
-
-from hsmctl.aws.metrics import Sample
 
 _BLOCKS = "▁▂▃▄▅▆▇█"
 Bars = Sequence[float | None]

@@ -10,9 +10,6 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from hsmctl.screens.state.completion import Completion
-from hsmctl.screens.widgets.glyph import Span, TextRole, content
-from hsmctl.screens.widgets.table import Table
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Horizontal, Vertical
@@ -21,6 +18,10 @@ from textual.events import Click
 from textual.message import Message
 from textual.widget import Widget
 from textual.widgets import Static
+
+from hsmctl.screens.state.completion import Completion
+from hsmctl.screens.widgets.glyph import Span, TextRole, content
+from hsmctl.screens.widgets.table import Table
 
 if TYPE_CHECKING:
     from textual.widgets import Input

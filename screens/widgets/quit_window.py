@@ -9,13 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import ClassVar
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.shell_commands import for_shell
-from hsmctl.screens.widgets.column import wrap_spans
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
-from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -26,6 +19,13 @@ from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Frame, Window, button_row
 
 _COMMAND_WIDTH = 68
 

@@ -9,9 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar
 
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
-from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window, button_row
 from textual import on
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -19,6 +16,9 @@ from textual.containers import HorizontalGroup, VerticalGroup
 from textual.widgets import Button, Input, Static
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.window import Frame, Window, button_row
 
 
 class ReasonWindow(Window[str | None]):

@@ -12,11 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.widgets.clipboard import copy_text
-from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
-from hsmctl.screens.widgets.window import Frame, ReadingWindow
 from textual import on, work
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -28,6 +23,11 @@ from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_SECRET, write_output
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.clipboard import copy_text
+from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
+from hsmctl.screens.widgets.window import Frame, ReadingWindow
 
 _PEM = re.compile(r"-----BEGIN [A-Z ]+-----\n.*-----END [A-Z ]+-----\n", re.DOTALL)
 _LONGEST_STEM = 40

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hsmctl.screens.widgets.column import merge_spans
-from hsmctl.screens.widgets.glyph import FILLED, Span, TextRole
 from rich.segment import Segment
 from rich.style import Style
 from textual.strip import Strip
 from textual.widget import Widget
+
+from hsmctl.screens.widgets.column import merge_spans
+from hsmctl.screens.widgets.glyph import FILLED, Span, TextRole
 
 
 class SpanPainter:

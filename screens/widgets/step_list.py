@@ -17,11 +17,12 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Sequence
 from typing import TypeVar
 
+from textual import events
+from textual.strip import Strip
+
 from hsmctl.screens.widgets.column import TableColumn, fit_spans
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.table import Table
-from textual import events
-from textual.strip import Strip
 
 Step = TypeVar("Step", bound=Hashable)
 

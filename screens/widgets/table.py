@@ -17,11 +17,6 @@ from functools import lru_cache
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import heading_text
-from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
-from hsmctl.screens.widgets.span_painter import SpanPainter
 from textual import events
 from textual.binding import Binding, BindingType
 from textual.cache import LRUCache
@@ -31,6 +26,12 @@ from textual.message import Message
 from textual.reactive import reactive
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
+
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.capitals import heading_text
+from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
+from hsmctl.screens.widgets.span_painter import SpanPainter
 
 if TYPE_CHECKING:
     from hsmctl.base.row_filter import Filter, FilterTerm

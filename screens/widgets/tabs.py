@@ -9,10 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BACKUPS, MORE, TIMELINE
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, sign
-from hsmctl.screens.widgets.header import KeyLine
 from rich.cells import cell_len
 from textual.content import Content
 from textual.events import Click
@@ -20,6 +16,10 @@ from textual.geometry import clamp
 from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.command_list import BACKUPS, MORE, TIMELINE
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.header import KeyLine
 
 _MIN_WIDTH_FOR_ALL_TABS = 100
 _OVERFLOW_TABS = (BACKUPS.name, TIMELINE.name)

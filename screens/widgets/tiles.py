@@ -9,13 +9,13 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import zone_names
-from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shorten
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 
 _MIN_WIDTH_FOR_LINES = 76
 """Width from which a tile can have a line of its own."""

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import ClassVar
 
+from textual.strip import Strip
+
 from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole
-from textual.strip import Strip
 
 _TINTS = {
     ("", TextRole.GOOD): "tint--good",

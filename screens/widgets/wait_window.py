@@ -12,8 +12,6 @@ from asyncio import Future
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, ClassVar, TypeVar, cast
 
-from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
-from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Vertical
@@ -21,6 +19,8 @@ from textual.screen import ModalScreen
 from textual.widgets import Static
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
+from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.base_app import BaseApp

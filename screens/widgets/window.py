@@ -9,10 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar, TypeVar
 
-from hsmctl.screens.widgets.clipboard import copy_text
-from hsmctl.screens.widgets.glyph import ROLES, Spans, content
-from hsmctl.screens.widgets.key_queue import key_queue_of
-from hsmctl.screens.widgets.theme import WINDOW_CSS
 from textual.app import ComposeResult
 from textual.await_complete import AwaitComplete
 from textual.binding import Binding, BindingType
@@ -23,6 +19,10 @@ from textual.screen import ModalScreen
 from textual.widgets import Button, Static
 
 from hsmctl.base.text_format import printable
+from hsmctl.screens.widgets.clipboard import copy_text
+from hsmctl.screens.widgets.glyph import ROLES, Spans, content
+from hsmctl.screens.widgets.key_queue import key_queue_of
+from hsmctl.screens.widgets.theme import WINDOW_CSS
 
 Result = TypeVar("Result")
 

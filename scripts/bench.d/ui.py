@@ -196,11 +196,11 @@ def a_lab() -> Iterator[dict[str, str]]:
 def child(scene: str) -> None:
     """An app over a world in memory, which says READY in its title line once the scene is whole."""
     sys.path[:0] = [str(ROOT / "tests")]
-    from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.frame.base_screen import BaseScreen
     from support.world import CLUSTER
 
     from hsmctl.base.errors import Unreachable
+    from hsmctl.screens.app import HsmctlApp
+    from hsmctl.screens.frame.base_screen import BaseScreen
 
     world, many = world_of(scene)
 

@@ -7,8 +7,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.frame.plan_change import _notify_result
-from hsmctl.screens.state.running_change import RunningChange
 from support.access.approval_files import write_key
 from support.access.vault import Vault
 from support.command_run import hsmctl
@@ -19,6 +17,8 @@ from hsmctl.access.password_proofs import SETTING_ACTIONS
 from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.screens.frame.plan_change import _notify_result
+from hsmctl.screens.state.running_change import RunningChange
 
 RIGHT = "the right one"
 WRONG = "the rihgt one"

@@ -6,7 +6,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hsmctl.screens.state.context_session import ContextSession
 from support.access.vault import GuardedConsoles
 from support.aws.memory_secrets import MemorySecrets
 from support.command_run import hsmctl
@@ -19,6 +18,7 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.secret_rounds import REUSE_SECONDS, new_round
 from hsmctl.connection.adapters import login_gate
 from hsmctl.password.passwords import Passwords
+from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.commands.watch import repeat_check

@@ -14,9 +14,6 @@ from datetime import timedelta
 
 import click
 import pytest
-from hsmctl.screens.state.cluster_progress import read_progress
-from hsmctl.screens.state.events import read_events
-from hsmctl.screens.views.log import _link_records as log_records
 from support.changes.failing_reads import Failure
 from support.changes.full_journal import ROOT, FullJournal, closed, interrupted, reading_lines
 from support.changes.judge import Trials
@@ -33,6 +30,9 @@ from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.operation import operations
 from hsmctl.posture.authors import ChangeAuthors
+from hsmctl.screens.state.cluster_progress import read_progress
+from hsmctl.screens.state.events import read_events
+from hsmctl.screens.views.log import _link_records as log_records
 
 NOT_NEEDED = {
     r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",

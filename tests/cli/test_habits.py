@@ -4,13 +4,13 @@ import logging
 
 import click
 import pytest
-from hsmctl.screens import named_screen
 from support.command_parameters import EVERY
 from support.command_run import hsmctl
 from support.world import CLUSTER, World
 
 from hsmctl.app.other_tools import _PHRASES
 from hsmctl.base.errors import ExitCode
+from hsmctl.screens import named_screen
 
 VERBS = {path: verb for path, verb, _ in EVERY}
 ABOUT_SOMETHING_ELSE = (

@@ -8,7 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.frame.command_form import typed_values
 from support import world
 from support.host.memory_clients import MemoryConsoles
 from support.initialization.certificates import root
@@ -27,6 +26,7 @@ from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.initialization.rules.host_use import OtherUse, addresses_must_be_of_cluster, sign_of_use
+from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.state.rules.open_problems import unclosed_problems
 
 BACKUP = "backup-q2w3e4r5t6y"

@@ -10,7 +10,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.frame.command_form import typed_values
 from support import world
 from support.aws.memory_secrets import refusal
 from support.changes.ordinary_world import SecurityGroup
@@ -33,6 +32,7 @@ from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.initialization.io.hardware_identity import HardwareRoots
 from hsmctl.initialization.rules.admission import will_admit
 from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
+from hsmctl.screens.frame.command_form import typed_values
 
 WITH_SOURCE = replace(CONTEXT, clients=(ClientEntry(name="app1", host="app1", source="10.0.1.5"),))
 ACL = make_finding(FindingCode.NACL_FWD_INGRESS_DENY, Direction.FORWARD, "rule 50 denies it.", evidence=(), fix="aws")

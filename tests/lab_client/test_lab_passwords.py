@@ -3,11 +3,11 @@
 from contextlib import suppress
 from dataclasses import replace
 
-from hsmctl.screens.state.lab_session import LabSession
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.screens.state.lab_session import LabSession
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 

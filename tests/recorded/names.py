@@ -17,10 +17,10 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-import hsmctl.screens
 from textual.dom import DOMNode
 
 import hsmctl
+import hsmctl.screens
 
 
 def in_source() -> Iterator[str]:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import click
 import pytest
-from hsmctl.screens.state.command_list import ALL
 from support import fork_server
 from support.pasted_examples import LAB_WITHOUT_KEYS, examples, paste
 from support.shown_output import (
@@ -31,6 +30,7 @@ from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
 from hsmctl.base.settings.keys import CLIENT_KEYS, CONTEXT_KEYS, TOKEN_KEYS, UI_KEYS
 from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 from hsmctl.net.rules.finding import FindingCode
+from hsmctl.screens.state.command_list import ALL
 
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}

@@ -7,7 +7,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.preferences import PreferencesFile
 from recorded import lab_bucket, play
 from recorded.play import Entry, Player
 from recorded.stored_copy import (
@@ -26,6 +25,7 @@ from support.integration.service_world import HostFile, MemoryServiceHost
 from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
+from hsmctl.screens.state.preferences import PreferencesFile
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.certificates import CertificateKind, certificate_readings

@@ -1,9 +1,6 @@
 """A command that the UI advises reaches the UI's context from a shell."""
 
 import pytest
-from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.widgets.plan_text import plan_lines
 from support.hostile_labels import hostile
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import opened, staged
@@ -14,6 +11,9 @@ from hsmctl.app.plans import playbook_of
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import Precondition, Step
+from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.widgets.plan_text import plan_lines
 
 
 def test_the_error_of_a_form_names_the_context():

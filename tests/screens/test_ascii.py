@@ -3,10 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import state_word, zone_names
-from hsmctl.screens.widgets.glyph import AsciiFilter, role
-from hsmctl.screens.widgets.theme import default_theme
 from rich.cells import cell_len
 from rich.segment import Segment
 from support.screens.stage import opened
@@ -16,6 +12,10 @@ from textual.color import Color
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import join_first_names
+from hsmctl.screens.state.mark_rank import rank
+from hsmctl.screens.state.short_names import state_word, zone_names
+from hsmctl.screens.widgets.glyph import AsciiFilter, role
+from hsmctl.screens.widgets.theme import default_theme
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.verdict import SyncVerdict
 

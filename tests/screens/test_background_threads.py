@@ -11,10 +11,10 @@ from concurrent.futures import Future
 from threading import Barrier, Event
 
 import pytest
-from hsmctl.screens.state.background_threads import THREADS, call, stream, wait_for
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.time_limit import TimeLimit, apply_limit
+from hsmctl.screens.state.background_threads import THREADS, call, stream, wait_for
 
 
 async def test_a_value_and_an_error_come_back() -> None:

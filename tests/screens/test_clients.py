@@ -5,14 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
-from hsmctl.screens.state.client_rows import (
-    ClientRow,
-    clients_verdict,
-    clusters_assigned_to,
-    path_problems,
-    read_host,
-    read_probes,
-)
 from support.screens.stage import opened
 from support.state.remembered import keep
 from support.world import CLUSTER, HSMS, NOW, FakePlane, World, aws_context, three_hsms
@@ -25,6 +17,14 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.screens.state.client_rows import (
+    ClientRow,
+    clients_verdict,
+    clusters_assigned_to,
+    path_problems,
+    read_host,
+    read_probes,
+)
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 
 APP1 = ClientEntry(name="app1", host="app1")

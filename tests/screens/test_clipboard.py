@@ -1,6 +1,7 @@
 """Only a program of the desktop can confirm that a text was copied."""
 
 import pytest
+
 from hsmctl.screens.widgets.clipboard import copy_with_program
 
 

@@ -9,6 +9,13 @@ from threading import Event
 from typing import cast
 
 import pytest
+from support.screens.stage import Stage, opened
+from support.world import CLUSTER, World
+from textual.binding import Binding
+from textual.command import DiscoveryHit
+from textual.events import Key
+from textual.widgets import Input
+
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
 from hsmctl.screens.state.command import UiCommand, completions
@@ -25,12 +32,6 @@ from hsmctl.screens.views.sync.screen import SyncScreen
 from hsmctl.screens.views.timeline.screen import TimelineScreen
 from hsmctl.screens.views.user import UserScreen
 from hsmctl.screens.widgets.prompt import CommandLine
-from support.screens.stage import Stage, opened
-from support.world import CLUSTER, World
-from textual.binding import Binding
-from textual.command import DiscoveryHit
-from textual.events import Key
-from textual.widgets import Input
 
 SCREENS = (
     FleetScreen,

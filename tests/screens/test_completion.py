@@ -9,10 +9,6 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from hsmctl.screens.state.completion import Completion, paths
-from hsmctl.screens.widgets import form_window as windows
-from hsmctl.screens.widgets.form_window import FormWindow
-from hsmctl.screens.widgets.quit_window import QuitWindow
 from support.screens.stage import Stage, opened
 from support.world import CLUSTER, World, aes
 from textual.widgets import Input
@@ -20,6 +16,10 @@ from textual.widgets import Input
 from hsmctl.app import forms
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
 from hsmctl.connection import Connection
+from hsmctl.screens.state.completion import Completion, paths
+from hsmctl.screens.widgets import form_window as windows
+from hsmctl.screens.widgets.form_window import FormWindow
+from hsmctl.screens.widgets.quit_window import QuitWindow
 
 
 def test_tab_goes_through_what_fits_and_ends_where_it_is_whole() -> None:

@@ -6,7 +6,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow, deleted_name
 from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, NOW, REGION
 from textual.events import Key
@@ -16,6 +15,7 @@ from hsmctl.base.errors import Denied
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cli.change import confirm
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow, deleted_name
 
 LONG = Plan(
     title="scale",

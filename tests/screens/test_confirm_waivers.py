@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import click
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.changes.meanwhile import interrupt
 from support.screens.stage import Stage, staged
 from support.state.remembered import keep, said
@@ -28,6 +27,7 @@ from hsmctl.cluster.rules import safety_checks as key_count_checks
 from hsmctl.cluster.rules.safety_checks import Removal
 from hsmctl.connection import Connection
 from hsmctl.net.rules.last_path import no_client_cut_off
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.check_arguments import check_options
 from support.screens.stage import NEVER, opened, staged
 from support.world import HSMS, World, lab_context
 
@@ -16,6 +15,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.screens.state.check_arguments import check_options
 
 PROD = Context(
     name="prod",

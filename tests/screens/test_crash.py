@@ -10,8 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
 from support.world import World
+
+from hsmctl.screens.app import HsmctlApp
 
 PROGRAM = """
 import sys

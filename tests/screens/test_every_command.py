@@ -10,13 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command_list import COMMON, NOUNS
-from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
-from hsmctl.screens.views.cluster.screen import FORMS
-from hsmctl.screens.views.key.screen import KEYS
-from hsmctl.screens.views.kms import KMS_FORMS
-from hsmctl.screens.widgets.form_window import FormWindow
 from support.sample_cluster import seed_keys
 from support.screens.random_use import confine
 from support.screens.random_user import ODD_TEXTS
@@ -25,6 +18,13 @@ from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, World, lab_context
 
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.state.command_list import COMMON, NOUNS
+from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
+from hsmctl.screens.views.cluster.screen import FORMS
+from hsmctl.screens.views.key.screen import KEYS
+from hsmctl.screens.views.kms import KMS_FORMS
+from hsmctl.screens.widgets.form_window import FormWindow
 
 Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""

@@ -6,11 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.frame.base_screen import BaseScreen
 from support.screens.stage import opened
 from support.world import World
 from textual.screen import Screen
+
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.frame.base_screen import BaseScreen
 
 
 class Watched(HsmctlApp):

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from hsmctl.screens.first_start import FirstStartApp
 from support.screens.stage import Stage
 from support.world import World
 
@@ -18,6 +17,7 @@ from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
+from hsmctl.screens.first_start import FirstStartApp
 
 PROFILES = """
 [default]

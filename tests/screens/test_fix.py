@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.frame.fix import fix_action
-from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from support.screens.stage import opened
 from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS
@@ -12,6 +9,9 @@ from support.world import CLUSTER, HSMS
 from hsmctl.app import forms
 from hsmctl.base.command import join_text
 from hsmctl.base.fix import Fix
+from hsmctl.screens.frame.command_form import typed_values
+from hsmctl.screens.frame.fix import fix_action
+from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 
 FORMS = {
     f"hsm add {CLUSTER} --zone eu-central-1b --allow-degraded 'replacing it' --update-clients": {

@@ -7,11 +7,6 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.views.key.screen import KEYS
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from hsmctl.screens.widgets.field_controls import Choice
-from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import Stage, opened, staged
 from support.world import World, aes
 from textual.events import Key
@@ -21,6 +16,11 @@ from hsmctl.app import forms
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, command_arguments, command_line
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.views.key.screen import KEYS
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.field_controls import Choice
+from hsmctl.screens.widgets.form_window import FormWindow
 
 
 @pytest.mark.parametrize("command", [command for command in KEYS if command.form], ids=lambda each: each.name)

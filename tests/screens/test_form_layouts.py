@@ -10,10 +10,6 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import subnet_pick
-from hsmctl.screens.forms.registry import layout_for
 from support.world import CLUSTER, ZONES, World, lab_context, three_hsms
 
 from hsmctl.app import forms
@@ -26,6 +22,10 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cli.verb import Noun, Verb
 from hsmctl.cluster.io.subnets import _parse_subnet
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.screens.forms.dependent_fields import ALTERNATIVES, NEEDS
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.picks import subnet_pick
+from hsmctl.screens.forms.registry import layout_for
 
 ORDINARY = replace(lab_context(), kind=ContextKind.AWS, name="prod", subnets={"eu-central-1a": "subnet-a"})
 READY = Backup(backup_id="backup-ready", state=BackupState.READY, cluster_id=CLUSTER)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.widgets.tabs import ViewTabs
-from hsmctl.screens.widgets.theme import THEMES, mixed_colours
 from support.screens.stage import opened
 from support.world import CLUSTER, World, aws_context, three_hsms
 from textual.color import Color
 
 from hsmctl.base.marks import Mark
+from hsmctl.screens.widgets.tabs import ViewTabs
+from hsmctl.screens.widgets.theme import THEMES, mixed_colours
 
 
 async def test_digits_and_habitual_names_open_the_screens():

@@ -3,17 +3,17 @@
 from time import monotonic
 
 import pytest
+from support.screens.stage import opened
+from textual.events import Key
+
+from hsmctl.app.form_fields import Form, FormAnswer
+from hsmctl.base.secret import Prompt, PromptKind
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.password_window import PasswordWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.window import ReadingWindow, Window
-from support.screens.stage import opened
-from textual.events import Key
-
-from hsmctl.app.form_fields import Form, FormAnswer
-from hsmctl.base.secret import Prompt, PromptKind
 
 FORM = Form(path=("key", "generate"), title="Generate key", help="", fields=(), changes=True, plans=False)
 WINDOWS = {

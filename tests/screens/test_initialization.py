@@ -7,12 +7,6 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
-from hsmctl.screens.state.cluster_progress import ClusterProgress
-from hsmctl.screens.state.cluster_progress import Stage as ClusterStage
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.known_facts import KnownFacts
-from hsmctl.screens.views.initialization.steps import count_line
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 from support.screens.stage import Stage, opened, staged
 from support.world import CLUSTER, NOW, World, aws_context, customer_ca, lab_context, three_hsms
@@ -26,6 +20,12 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
+from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
+from hsmctl.screens.state.cluster_progress import ClusterProgress
+from hsmctl.screens.state.cluster_progress import Stage as ClusterStage
+from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.known_facts import KnownFacts
+from hsmctl.screens.views.initialization.steps import count_line
 from hsmctl.state.rules.initialization import Initialization
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import cluster_status

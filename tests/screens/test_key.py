@@ -7,9 +7,6 @@ from dataclasses import replace
 from threading import Event
 
 import pytest
-from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
-from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.views.key.details import key_lines
 from support.screens.stage import opened
 from support.world import CLUSTER, HSMS, NOW, FakeClock, FakeToken, World, aes, made_keys, three_hsms
 from textual import events
@@ -24,6 +21,9 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.time_limit import timed_out
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
+from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.views.key.details import key_lines
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.key_listing import ClusterKeyListing

@@ -5,9 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.plan_result import result_lines
-from hsmctl.screens.widgets.result_window import ResultWindow
 from support.screens.stage import staged
 from support.token.token_fake import FakeObjects
 from support.world import CLUSTER, HSMS, NOW, World, aes
@@ -16,6 +13,9 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.plan_result import result_lines
+from hsmctl.screens.widgets.result_window import ResultWindow
 
 
 async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_disable_the_keys(tmp_path):

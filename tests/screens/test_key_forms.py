@@ -7,12 +7,6 @@ from dataclasses import replace
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.registry import layout_for
-from hsmctl.screens.state.key_actions import why_unfit_for
-from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyGroupRow
-from hsmctl.screens.state.window_wording import WindowWording
-from hsmctl.screens.widgets.plan_text import check_lines
 from support.command_run import hsmctl
 from support.token import token_fake
 from support.world import HSMS, World, aes, aws_context, three_hsms
@@ -28,6 +22,12 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.hints import ADD_CLIENT, SET_CUSTOMER_CA, SET_PRICE
 from hsmctl.change.rules.precondition import Precondition
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.registry import layout_for
+from hsmctl.screens.state.key_actions import why_unfit_for
+from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyGroupRow
+from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.widgets.plan_text import check_lines
 from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, USES, attributes_for

@@ -6,11 +6,6 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.frame.session_app import AWS_EVERY
-from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.sync_check import CheckOptions
 from support.command_run import hsmctl
 from support.net.probing_host import ProbingHost
 from support.screens.stage import NEVER, staged
@@ -26,6 +21,11 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.io.aws_network import AwsNetwork
+from hsmctl.screens.frame.session_app import AWS_EVERY
+from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.io.pin_breaker import FileBreaker

@@ -5,11 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.screens.stage import opened
+from support.world import CLUSTER, World
+
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.command import Offer, UiCommand
 from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
-from support.screens.stage import opened
-from support.world import CLUSTER, World
 
 OFFERS = (
     Offer(UiCommand("drill", "restore it in a temporary cluster", label="test a restore"), ("T",), ""),

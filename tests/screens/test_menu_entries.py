@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from importlib import import_module
 
-from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.frame.unavailable_command import is_shell_only
 from support.verb_table import VERBS
 
 from hsmctl.app import forms
 from hsmctl.app.root import MODULES
 from hsmctl.cli.verb import Noun
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.frame.unavailable_command import is_shell_only
 
 NOUNS = ("cluster", "hsm", "backup", "client", "user", "quorum", "mtls", "login", "sync", "net", "key", "token")
 OWN_WAYS = {verb: row.on_screen for verb, row in VERBS.items() if row.on_screen}

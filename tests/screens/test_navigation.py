@@ -6,14 +6,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hsmctl.screens.client_shell import ssh_command
-from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.state.command_list import ADD
-from hsmctl.screens.state.problem_screens import screen_of
-from hsmctl.screens.widgets.detail import fact_lines
-from hsmctl.screens.widgets.password_window import password_asker
-from hsmctl.screens.widgets.plot import bar_line, values_by_column
 from support.screens.stage import NEVER, opened, staged
 from support.status.timeline_world import logged
 from support.world import CLUSTER, HSMS, NOW, World, aes
@@ -26,6 +18,14 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.lab_client.values import LabFault
 from hsmctl.password.passwords import Passwords
+from hsmctl.screens.client_shell import ssh_command
+from hsmctl.screens.frame.command_form import typed_values
+from hsmctl.screens.state.background_threads import start, wait_for
+from hsmctl.screens.state.command_list import ADD
+from hsmctl.screens.state.problem_screens import screen_of
+from hsmctl.screens.widgets.detail import fact_lines
+from hsmctl.screens.widgets.password_window import password_asker
+from hsmctl.screens.widgets.plot import bar_line, values_by_column
 
 
 def burst(stage, text):

@@ -5,8 +5,6 @@ import threading
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.frame.fix import problem_action
-from hsmctl.screens.widgets.approval_window import ApprovalWindow
 from support.access.approval_files import write_key
 from support.model.faulty_hsm import is_dead, is_degraded, with_fault
 from support.screens.stage import NEVER, staged
@@ -16,6 +14,8 @@ from textual.widgets import Input
 
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.io.approval_bundle import FileBundles
+from hsmctl.screens.frame.fix import problem_action
+from hsmctl.screens.widgets.approval_window import ApprovalWindow
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
 
 

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.frame.fix import fix_action, open_fix
-from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.command_list import COMMON
-from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
 from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.fix import Fix
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.frame.fix import fix_action, open_fix
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.state.command_list import COMMON
+from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.sync.holds import ClusterHolds
 
 FIXES = {

@@ -8,9 +8,6 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
-from hsmctl.screens.state.running_change import RunningChange, with_event
-from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
 from support.status.timeline_world import event
@@ -24,6 +21,9 @@ from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.state.running_change import RunningChange, with_event
+from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 
 async def test_nothing_changes_before_arming(tmp_path: Path) -> None:

@@ -7,13 +7,13 @@ from datetime import timedelta
 from threading import Event
 
 import pytest
-from hsmctl.screens.views.overview.panels import capacity_lines
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, World, hsm, three_hsms
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import ContextKind
+from hsmctl.screens.views.overview.panels import capacity_lines
 from hsmctl.state.rules.past_check import PastCheck
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.widgets import password_window
-from hsmctl.screens.widgets.password_window import password_asker
-from hsmctl.screens.widgets.result_window import ResultWindow
 from support.screens.stage import Stage, opened
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.widgets import password_window
+from hsmctl.screens.widgets.password_window import password_asker
+from hsmctl.screens.widgets.result_window import ResultWindow
 
 
 async def test_what_is_typed_reaches_the_service_and_not_the_screen() -> None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from hsmctl.screens.widgets.form_window import FormWindow
 from support.screens.stage import opened
 
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, Pick
+from hsmctl.screens.widgets.form_window import FormWindow
 
 
 async def test_picking_with_the_keyboard(tmp_path: Path) -> None:

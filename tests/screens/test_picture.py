@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.picture import draw_screen
-from hsmctl.screens.widgets.theme import SCREEN_CSS
 from support.command_run import hsmctl
 from support.world import World
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.picture import draw_screen
+from hsmctl.screens.widgets.theme import SCREEN_CSS
 
 
 async def test_a_screen_is_drawn_once_everything_has_answered() -> None:

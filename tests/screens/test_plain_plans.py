@@ -4,9 +4,6 @@ from dataclasses import replace
 from decimal import Decimal
 
 import pytest
-from hsmctl.screens.forms.advised_settings import set_advised, settings_form
-from hsmctl.screens.state.step_counter import numbered_rows
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.initialization.empty_region import CONTEXT, EmptyRegion
 from support.screens.stage import opened, staged
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
@@ -20,6 +17,9 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
 from hsmctl.initialization.rules.up_steps import UpAction
+from hsmctl.screens.forms.advised_settings import set_advised, settings_form
+from hsmctl.screens.state.step_counter import numbered_rows
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 CREATE = Step(action=ClusterAction.CREATE_CLUSTER, says="create it")
 PLAN = Plan(title="add", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CREATE,))

@@ -5,13 +5,6 @@ from dataclasses import replace
 from threading import Event
 from types import SimpleNamespace
 
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.picks import with_picks
-from hsmctl.screens.frame.problem_panel import whole_clauses
-from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.action_groups import ROW_COMMANDS_BY_SCREEN
-from hsmctl.screens.state.command import ArgumentKind
-from hsmctl.screens.state.running_change import change_from_journal
 from support.screens.operation_world import with_operation
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_hsms
@@ -19,6 +12,13 @@ from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_h
 from hsmctl.app import forms
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.plan import Step
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.picks import with_picks
+from hsmctl.screens.frame.problem_panel import whole_clauses
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.state.action_groups import ROW_COMMANDS_BY_SCREEN
+from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.state.running_change import change_from_journal
 
 
 async def test_clusters_has_the_panels_of_the_overview_and_z_enlarges_each():

@@ -4,9 +4,6 @@ import shlex
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.step_counter import numbered_rows, position_text
-from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, shell_line
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.command_run import hsmctl
 from support.initialization.empty_region import UP, EmptyRegion
 from support.screens.stage import opened
@@ -19,6 +16,9 @@ from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
+from hsmctl.screens.state.step_counter import numbered_rows, position_text
+from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, shell_line
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 
 def addition(zones):

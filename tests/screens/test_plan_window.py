@@ -7,10 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.plan_offer import PlanOffer
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
-from hsmctl.screens.widgets.plan_text import cost_lines
 from support.screens.stage import opened, staged
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World
 from textual.widgets import Input
@@ -20,6 +16,10 @@ from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.state.plan_offer import PlanOffer
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
+from hsmctl.screens.widgets.plan_text import cost_lines
 from hsmctl.sync.holds import ClusterHolds
 
 CREATE = Step(action=ClusterAction.CREATE_HSM, says="create an HSM")

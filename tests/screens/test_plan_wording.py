@@ -5,9 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.widgets.plan_text import step_lines
 from support.screens.stage import staged
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 
@@ -17,6 +14,9 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
+from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.widgets.plan_text import step_lines
 
 WORDING = PlanWording(CLUSTER, "orders")
 

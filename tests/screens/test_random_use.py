@@ -5,10 +5,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from hsmctl.screens.views.initialization.context_form import ContextCompleted
-from hsmctl.screens.widgets.key_queue import _wait_until_handled
-from hsmctl.screens.widgets.wait_window import WaitWindow
-from hsmctl.screens.widgets.window import Window
 from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
@@ -16,6 +12,11 @@ from support.world import World, aws_context
 from textual.app import ScreenStackError
 from textual.events import Click, Key, MouseDown, MouseUp, Paste
 from textual.widgets import Static
+
+from hsmctl.screens.views.initialization.context_form import ContextCompleted
+from hsmctl.screens.widgets.key_queue import _wait_until_handled
+from hsmctl.screens.widgets.wait_window import WaitWindow
+from hsmctl.screens.widgets.window import Window
 
 
 @pytest.mark.usefixtures("every_frame")

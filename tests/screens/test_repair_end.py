@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from hsmctl.screens.views.sync.evidence import past_lines
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import FAULTS, SICK, healthy
 from textual.geometry import Size
 
 from hsmctl.base.settings import ContextKind
+from hsmctl.screens.views.sync.evidence import past_lines
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.repair_list import Repair, RepairRow, finish_repair

@@ -8,13 +8,6 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from hsmctl.screens.frame.command_form import show_answer
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.answer_text import answer_lines
-from hsmctl.screens.widgets.glyph import TextRole
-from hsmctl.screens.widgets.operation_strip import strip_lines
-from hsmctl.screens.widgets.result_window import ResultWindow, suggested_name
 from support.screens.operation_world import with_operation
 from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World, aes
@@ -27,6 +20,13 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.key.commands.data_key import DataKeyFiles
 from hsmctl.key.commands.file_output import KeyWritten
+from hsmctl.screens.frame.command_form import show_answer
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.answer_text import answer_lines
+from hsmctl.screens.widgets.glyph import TextRole
+from hsmctl.screens.widgets.operation_strip import strip_lines
+from hsmctl.screens.widgets.result_window import ResultWindow, suggested_name
 
 PEM = f"-----BEGIN PUBLIC KEY-----\n{'A' * 200}\n-----END PUBLIC KEY-----\n"
 

@@ -7,10 +7,11 @@ import signal
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command_list import NOUNS
 from support.screens.stage import opened, staged
 from support.world import CLUSTER, World, aes, three_hsms
+
+from hsmctl.screens.frame.base_screen import BaseScreen
+from hsmctl.screens.state.command_list import NOUNS
 
 
 @pytest.mark.parametrize(

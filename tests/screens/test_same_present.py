@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-from hsmctl.screens.frame.fix import FixAction, open_fix
-from hsmctl.screens.state.running_change import RunningChange
 from support.net.connectivity import scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, opened, staged
@@ -19,6 +17,8 @@ from hsmctl.net.explain import load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.screens.frame.fix import FixAction, open_fix
+from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.state.remember import store
 from hsmctl.status.rules.own_check import with_cluster
 from hsmctl.status.rules.problem import StatusSeverity

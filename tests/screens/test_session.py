@@ -7,13 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.custom_keys import validate_keys
-from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
-from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.widgets.prompt import CommandLine
-from hsmctl.screens.widgets.quit_window import QuitWindow
-from hsmctl.screens.widgets.theme import validate_theme as checked_theme
 from support.screens.contexts import configured
 from support.screens.stage import Stage, opened, staged
 from support.world import World, three_hsms
@@ -22,6 +15,13 @@ from textual.widgets import Input
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.rules.plan import Step
+from hsmctl.screens.frame.custom_keys import validate_keys
+from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
+from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
+from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.widgets.prompt import CommandLine
+from hsmctl.screens.widgets.quit_window import QuitWindow
+from hsmctl.screens.widgets.theme import validate_theme as checked_theme
 
 AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="eu-central-1")
 

@@ -5,10 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.context_completion import complete_context, is_incomplete
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.widgets.allow_window import AllowWindow
-from hsmctl.screens.widgets.password_window import password_asker
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, sign_in_server
 from support.screens.contexts import configured
 from support.screens.stage import staged
@@ -19,6 +15,10 @@ from hsmctl.base.errors import TimedOut, UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.loader import read
 from hsmctl.connection import Connection
+from hsmctl.screens.state.context_completion import complete_context, is_incomplete
+from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.widgets.allow_window import AllowWindow
+from hsmctl.screens.widgets.password_window import password_asker
 
 REGION = "eu-central-1"
 TYPED = {

@@ -6,13 +6,13 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
 from support.screens.stage import NEVER
 from support.world import HSMS, World
 from textual.pilot import Pilot
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.screens.app import HsmctlApp
 
 SIZES = [pytest.param((80, 24), id="80x24"), pytest.param((120, 40), id="120x40")]
 Compare = Callable[..., bool]

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from typing import ClassVar
 
 import pytest
+from textual.app import App, ComposeResult
+from textual.screen import Screen
+
 from hsmctl.screens.frame.problem_panel import split_title
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, merge_spans, wrap_spans, wrap_text
 from hsmctl.screens.widgets.glyph import ROLES, TextRole
 from hsmctl.screens.widgets.table import Table
-from textual.app import App, ComposeResult
-from textual.screen import Screen
 
 
 class Counted:

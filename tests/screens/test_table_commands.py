@@ -7,13 +7,13 @@ import json
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.frame.export import file_name, format_of_path, format_records
-from hsmctl.screens.widgets.column import TableColumn
-from hsmctl.screens.widgets.table import SortOrder, natural_key, sorted_by
 from support.screens.stage import Stage, opened, staged
 from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import UsageError
+from hsmctl.screens.frame.export import file_name, format_of_path, format_records
+from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.table import SortOrder, natural_key, sorted_by
 
 
 def keys(*labels: str) -> World:

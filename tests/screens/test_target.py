@@ -6,10 +6,6 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens import named_screen
-from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.picture import draw_screen
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from support.screens.stage import opened, staged
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
@@ -17,6 +13,10 @@ from hsmctl.app import forms
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
+from hsmctl.screens import named_screen
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.picture import draw_screen
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 WITH_HOST = replace(aws_context(), clients=(ClientEntry(name="app10", host="app10"),))
 

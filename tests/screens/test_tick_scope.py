@@ -4,15 +4,15 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.check_arguments import check_options
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.key_rows import key_rows, list_keys, read_reports
 from support.sync.cli_world import CliWorld, WorldWithTokens
 from support.world import CLUSTER, aes
 from support.world_faults import FAULTS, KEY
 
 from hsmctl.base.settings.entries import CliMode
+from hsmctl.screens.state.check_arguments import check_options
+from hsmctl.screens.state.cluster_verdict import cluster_verdict
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.key_rows import key_rows, list_keys, read_reports
 
 
 @pytest.fixture

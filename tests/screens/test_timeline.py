@@ -7,9 +7,6 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.state.events import event_mark, event_title, read_events
-from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
-from hsmctl.screens.views.timeline.screen import parse_time
 from support.screens.stage import opened, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
@@ -18,6 +15,9 @@ from textual.geometry import Size
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
+from hsmctl.screens.state.events import event_mark, event_title, read_events
+from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
+from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions
 from hsmctl.status.rules.timeline import EventSource, Importance, audit_log_events, convert_trail_event
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from hsmctl.screens.widgets.window import TextWindow
 from support.screens.stage import opened
 from support.world import CLUSTER, World
 from textual.widgets import Button
 from textual.widgets._toast import Toast
 
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.window import TextWindow
 
 
 async def test_toasts_are_shown_whole_however_long_their_titles_are() -> None:

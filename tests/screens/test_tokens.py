@@ -6,12 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens import named_screen
-from hsmctl.screens.frame.base_screen import token_values
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.token_reader import TokenReader
-from hsmctl.screens.state.token_steps import token_steps
-from hsmctl.screens.views.key.screen import KEYS
 from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, World, aes, aws_context
 
@@ -22,6 +16,12 @@ from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
+from hsmctl.screens import named_screen
+from hsmctl.screens.frame.base_screen import token_values
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.token_reader import TokenReader
+from hsmctl.screens.state.token_steps import token_steps
+from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 

@@ -7,14 +7,6 @@ from dataclasses import replace
 from decimal import Decimal
 
 import pytest
-from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.forms.registry import layout_for
-from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.state.setting_advice import offered_settings
-from hsmctl.screens.state.window_wording import WindowWording
-from hsmctl.screens.widgets.plan_text import plan_lines
 from support.changes.ordinary_world import ordinary
 from support.changes.scenes import SCENES, RealTokens, _Ids
 from support.screens.stage import opened
@@ -27,6 +19,14 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.settings.hints import ADD_CLIENT, FILE, NUMBER, config_set, set_client
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.screens.forms.job import FormSituation
+from hsmctl.screens.forms.registry import layout_for
+from hsmctl.screens.frame.command_form import typed_values
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.state.setting_advice import offered_settings
+from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.widgets.plan_text import plan_lines
 
 FORM_PATHS = sorted({command.form for _, command in commands_by_screen() if command.form})
 SHELL_COMMAND = re.compile(

@@ -6,7 +6,6 @@ from datetime import timedelta
 from fnmatch import fnmatch
 
 import pytest
-from hsmctl.screens.state.journal_page import read_page
 from support.state.team_world import SHARED, TeamWorld
 from support.world import CLUSTER, HSMS, NOW, FakeClock
 
@@ -17,6 +16,7 @@ from hsmctl.change.rules.operation import OperationState, operations
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.summary import summarize
 from hsmctl.cluster.rules.past_drills import past_drills
+from hsmctl.screens.state.journal_page import read_page
 from hsmctl.state.io.journal_file import FileJournal, to_json_value
 from hsmctl.state.rules.chain import Chain, SharedEntry, digest, entry_key
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
 from support.command_run import Ran, hsmctl
 from support.world import HSMS
 from support.world_faults import FAULTS, SICK, FaultyWorld, healthy
 
 from hsmctl.base.marks import Mark
 from hsmctl.lab.faults.fault import KINDS
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.status.rules.problem import StatusTopic
 
 DOORS = (("status",), ("status", "--host"), ("sync", "check"), ("user", "list"), ("client", "check"))

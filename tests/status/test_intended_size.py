@@ -8,7 +8,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
-from hsmctl.screens.state.context_session import ContextSession
 from support.command_run import hsmctl
 from support.healthy.shaped_world import USER, ShapedWorld
 from support.healthy.shapes import PASSWORD, Shape
@@ -17,6 +16,7 @@ from support.world import CLUSTER, World
 
 from hsmctl.aws.cluster import BackupState, HsmState
 from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.screens.state.context_session import ContextSession
 
 
 @pytest.fixture

@@ -10,9 +10,6 @@ from dataclasses import replace
 
 import click
 import pytest
-from hsmctl.screens.state.check_arguments import check_options
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
 from support.sync.cli_world import CliWorld, WorldWithTokens, application_key
 from support.verb_table import VERBS, Keys
 from support.world import CLUSTER, HSMS, aes
@@ -21,6 +18,9 @@ from support.world_faults import FAULTS, KEY, SICK
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.cli.output import VERDICTS
 from hsmctl.lab.faults.fault import KINDS
+from hsmctl.screens.state.check_arguments import check_options
+from hsmctl.screens.state.cluster_verdict import cluster_verdict
+from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.commands.sync import check_sync, noun
 

@@ -3,7 +3,6 @@
 from dataclasses import replace
 
 import pytest
-from hsmctl.screens.state.events import event_mark, read_events
 from support.command_run import hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
 from support.status.scheduled_world import KEYS, ScheduledWorld
@@ -14,6 +13,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.screens.state.events import event_mark, read_events
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.watch import Watch

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark
 from hsmctl.screens.state.running_change import RunningChange
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark
 
 
 def certificate_lines(cluster: Cluster) -> Iterator[Spans]:

@@ -9,6 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar
 
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
@@ -32,13 +39,6 @@ from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
 from hsmctl.status.rules.problem import Problem
 from hsmctl.token.rules.hsm_limits import SESSIONS
 

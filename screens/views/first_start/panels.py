@@ -11,13 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar, NamedTuple
 
-from hsmctl.screens.state.background_threads import call, stream
-from hsmctl.screens.widgets.column import wrap_spans
-from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
-from hsmctl.screens.widgets.key_queue import key_queue_of
-from hsmctl.screens.widgets.panel import Panel
 from rich.text import Text
 from textual import on, work
 from textual.app import ComposeResult
@@ -38,6 +31,13 @@ from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.editor import check_context_name, context_name_for
 from hsmctl.base.settings.loader import LAB, load
 from hsmctl.base.text_format import list_names, pluralize, printable
+from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.widgets.column import wrap_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
+from hsmctl.screens.widgets.panel import Panel
 
 if TYPE_CHECKING:
     from hsmctl.cli.session import Session

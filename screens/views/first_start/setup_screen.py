@@ -11,14 +11,6 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, ClassVar
 
-from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
-from hsmctl.screens.widgets.column import wrap_text
-from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import ROLES, SPACE, Spans, TextRole, sign
-from hsmctl.screens.widgets.key_queue import key_queue_of
-from hsmctl.screens.widgets.panel import Panel
-from hsmctl.screens.widgets.password_window import password_asker
 from textual import on, work
 from textual.app import ComposeResult, SuspendNotSupported
 from textual.binding import Binding, BindingType
@@ -34,6 +26,14 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
+from hsmctl.screens.state.background_threads import start, wait_for
+from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
+from hsmctl.screens.widgets.column import wrap_text
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import ROLES, SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
+from hsmctl.screens.widgets.panel import Panel
+from hsmctl.screens.widgets.password_window import password_asker
 
 if TYPE_CHECKING:
     from hsmctl.base.settings import Settings

@@ -8,17 +8,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
+from hsmctl.base.command import Command
+from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age
 from hsmctl.screens.state.context_session import ContextSession
 from hsmctl.screens.state.hints import error_hint
 from hsmctl.screens.state.last_known import LastKnown
 from hsmctl.screens.state.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
-
-from hsmctl.base.command import Command
-from hsmctl.base.errors import HsmctlError, Unreachable
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age
 
 _LAB_SUGGESTION = ("hsmctl lab up", "create a test cluster on this machine, without AWS; then hsmctl ui --lab")
 

@@ -11,6 +11,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import BackupState, Cluster
+from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, pluralize, shorten
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import hsm_marks
 from hsmctl.screens.state.fleet_state import FleetState
@@ -20,12 +26,6 @@ from hsmctl.screens.widgets.column import merge_spans, share_room, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import BackupState, Cluster
-from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, pluralize, shorten
 from hsmctl.state.rules.certificate_list import CertificateStanding
 from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.facts import Facts

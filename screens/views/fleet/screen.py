@@ -12,6 +12,13 @@ from collections.abc import Hashable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar
 
+from textual import on
+from textual.app import ComposeResult
+from textual.events import DescendantFocus, ScreenResume
+from textual.geometry import Size
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.settings.tokens import is_cluster_token
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.overall_screen import OverallScreen
@@ -42,19 +49,11 @@ from hsmctl.screens.widgets.detail import Detail, fact_lines
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
-from textual import on
-from textual.app import ComposeResult
-from textual.events import DescendantFocus, ScreenResume
-from textual.geometry import Size
-
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.settings.tokens import is_cluster_token
 
 if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.screens.state.last_known import LastKnown
     from hsmctl.screens.views.fleet.selected import SelectedCluster
-
-    from hsmctl.aws.cluster import Cluster
     from hsmctl.status.rules.problem import Problem
 
 _REST_SECONDS = 0.08

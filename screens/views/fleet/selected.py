@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.state.fleet_state import FleetState
 from hsmctl.screens.state.hsm_figures import figures_by_zone
 from hsmctl.screens.views.overview.panels import (
@@ -23,9 +26,6 @@ from hsmctl.screens.views.overview.zone_cards import ZoneCards
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.panel import LastRow, Panel
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster
 
 _MIN_WIDTH_FOR_COUNTS = 100
 """Width from which the capacity is shown in counts."""

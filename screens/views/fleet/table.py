@@ -9,6 +9,9 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import cast
 
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.screens.state.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
 from hsmctl.screens.state.cluster_verdict import VerdictText, earlier_check_verdict, problem_word, verdict_of
 from hsmctl.screens.state.context_session import ShownToken
@@ -29,10 +32,6 @@ from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import result_age, result_cell, token_status
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.state.rules.observation import Topic
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 

@@ -7,6 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, and_more, clock_time
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.cluster_problems import problems_of_hsm
@@ -21,12 +27,6 @@ from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, next_step_tex
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.screens.widgets.plot import bar_line, is_worth_plotting, values_by_column
 from hsmctl.screens.widgets.repair_text import repair_lines
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import age, and_more, clock_time
 
 _NAME_WIDTH = 15
 """The width of a metric's name to the left of its one-line plot."""

@@ -13,6 +13,18 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar, NamedTuple
 
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.audit_logs import SMALL_LOG, AuditLogs, LogRequest
+from hsmctl.cluster.rules.audit_log import ROUTINE, SUCCESS, AuditEntry
+from hsmctl.cluster.rules.log_search import FAILURES
+from hsmctl.connection import Connection
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description, ScreenLocation
 from hsmctl.screens.state.background_threads import call
@@ -39,18 +51,6 @@ from hsmctl.screens.widgets.panel import Area, Panel, Split
 from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.window import TextWindow
-from textual import work
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import pluralize
-from hsmctl.cluster.audit_logs import SMALL_LOG, AuditLogs, LogRequest
-from hsmctl.cluster.rules.audit_log import ROUTINE, SUCCESS, AuditEntry
-from hsmctl.cluster.rules.log_search import FAILURES
-from hsmctl.connection import Connection
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.problem import Problem

@@ -9,13 +9,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.context_completion import complete_context, completion_form
-from hsmctl.screens.widgets.form_window import FormWindow
 from textual.message import Message
 
 from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.base.settings.loader import config_path
 from hsmctl.connection import Connection
+from hsmctl.screens.state.context_completion import complete_context, completion_form
+from hsmctl.screens.widgets.form_window import FormWindow
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen

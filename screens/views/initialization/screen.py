@@ -13,6 +13,18 @@ from functools import partial
 from itertools import chain
 from typing import ClassVar
 
+from textual import work
+from textual.app import ComposeResult
+from textual.geometry import Size
+from textual.widgets import ProgressBar
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.cluster.rules.initialization import InitializationStep
+from hsmctl.cluster.rules.takeover import takeover_warning
+from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_runner import HandedOver
 from hsmctl.screens.frame.data_screen import Description
@@ -38,18 +50,6 @@ from hsmctl.screens.widgets.facts import error_details
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.step_list import StepList
-from textual import work
-from textual.app import ComposeResult
-from textual.geometry import Size
-from textual.widgets import ProgressBar
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.marks import Mark
-from hsmctl.cluster.rules.initialization import InitializationStep
-from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 
 UP = form_command(
     "up", "create a cluster that applications can use, or finish one", "cluster", "up", label="create or finish"

@@ -9,12 +9,6 @@ from collections.abc import Iterator, Mapping
 from datetime import timedelta
 from typing import NamedTuple
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
-from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
-from hsmctl.screens.widgets.detail import heading, note_lines
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
-
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
@@ -24,6 +18,11 @@ from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.initialization.initialization import SIGNED
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
+from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
+from hsmctl.screens.widgets.detail import heading, note_lines
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.state.rules.initialization import ANCHOR
 
 TO_DO: Span = ("○", TextRole.MUTED)

@@ -6,16 +6,15 @@ import shlex
 from collections.abc import Callable, Iterator
 from textwrap import wrap
 
+from hsmctl.base.marks import Mark
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.key_rows import KeyGroupRow
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
-
-from hsmctl.base.marks import Mark
-from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import FULL
-from hsmctl.key.rules.lint_rules import Violation
 from hsmctl.token.rules.key import Key, MaterialKind, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import uri_to_type
 

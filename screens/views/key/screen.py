@@ -16,6 +16,27 @@ from dataclasses import replace
 from functools import partial
 from typing import ClassVar
 
+from textual import work
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.fix import Fix
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.progress import Activity, record_activity
+from hsmctl.base.row_filter import Filter, FilterTerm
+from hsmctl.base.text_format import and_more, clock_time, pluralize
+from hsmctl.key.finding.all_users import visible_keys
+from hsmctl.key.finding.listing import ReplicaListing
+from hsmctl.key.finding.partial_listing import keys_so_far
+from hsmctl.key.rules.key_conditions import (
+    PROPERTIES,
+    KeyFacts,
+    parse_condition,
+    unknown_conditions,
+    unreported_attributes,
+)
 from hsmctl.screens.frame.base_screen import token_values
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
@@ -50,27 +71,6 @@ from hsmctl.screens.widgets.column import TableColumn, align_left_and_right
 from hsmctl.screens.widgets.facts import section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
-from textual import work
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import Denied, HsmctlError, UsageError
-from hsmctl.base.fix import Fix
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.progress import Activity, record_activity
-from hsmctl.base.row_filter import Filter, FilterTerm
-from hsmctl.base.text_format import and_more, clock_time, pluralize
-from hsmctl.key.finding.all_users import visible_keys
-from hsmctl.key.finding.listing import ReplicaListing
-from hsmctl.key.finding.partial_listing import keys_so_far
-from hsmctl.key.rules.key_conditions import (
-    PROPERTIES,
-    KeyFacts,
-    parse_condition,
-    unknown_conditions,
-    unreported_attributes,
-)
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceLevel
 from hsmctl.sync.rules.key_scope import KeyScope

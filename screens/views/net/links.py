@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 
-from hsmctl.screens.widgets.column import fit_spans, share_room
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
-
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
 from hsmctl.net.links import Histories
 from hsmctl.net.rules.link_history import day_summary
 from hsmctl.net.rules.links import Link, describe_link_state
+from hsmctl.screens.widgets.column import fit_spans, share_room
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 
 _HEADINGS = ("  Link", "State", "For", "Last day", "Takes over")
 _GAP = "  "

@@ -17,6 +17,22 @@ from datetime import datetime
 from itertools import groupby
 from typing import ClassVar
 
+from textual import on, work
+from textual.app import ComposeResult
+from textual.geometry import Size
+from textual.worker import Worker, WorkerCancelled
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import list_names, pluralize, shorten
+from hsmctl.base.time_limit import end_of_limit
+from hsmctl.host.rules.probe import probe_targets
+from hsmctl.net.probe import NetProbes
+from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_action
@@ -48,22 +64,6 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sig
 from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
-from textual import on, work
-from textual.app import ComposeResult
-from textual.geometry import Size
-from textual.worker import Worker, WorkerCancelled
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError, UsageError
-from hsmctl.base.evidence import Failed
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import list_names, pluralize, shorten
-from hsmctl.base.time_limit import end_of_limit
-from hsmctl.host.rules.probe import probe_targets
-from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.finding import NetVerdict, PairResult
-from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.status.rules.client_findings import last_probes
 from hsmctl.status.rules.problem import Cause
 

@@ -6,6 +6,13 @@ from collections.abc import Iterator, Sequence
 from datetime import date, datetime, timedelta
 from typing import NamedTuple
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import BackupState, Cluster
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import age, pluralize
+from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.screens.state.capitals import capital
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import rank
@@ -17,13 +24,6 @@ from hsmctl.screens.state.signs import (
 from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import BackupState, Cluster
-from hsmctl.base.evidence import Failed, Ok
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age, pluralize
-from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.status.rules.client_findings import failed_probes, has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic

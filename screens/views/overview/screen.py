@@ -13,6 +13,16 @@ from datetime import datetime, timedelta
 from functools import cache, partial
 from typing import ClassVar
 
+from textual import on, work
+from textual.app import ComposeResult
+from textual.events import DescendantFocus, Key, ScreenResume
+from textual.geometry import Size
+from textual.widget import Widget
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
@@ -58,16 +68,6 @@ from hsmctl.screens.widgets.measure_panel import MeasurePanel
 from hsmctl.screens.widgets.panel import Area, LastRow, Panel
 from hsmctl.screens.widgets.repair_text import finished_repair_lines
 from hsmctl.screens.widgets.table import Table
-from textual import on, work
-from textual.app import ComposeResult
-from textual.events import DescendantFocus, Key, ScreenResume
-from textual.geometry import Size
-from textual.widget import Widget
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.metrics import Sample
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Ok
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.status import ClusterStatus
 

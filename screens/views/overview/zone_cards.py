@@ -11,12 +11,6 @@ from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import ClassVar, NamedTuple
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hsm_figures import HsmFigures
-from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
-from hsmctl.screens.widgets.detail import Detail
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.panel import Area, Panel
 from textual import events
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
@@ -25,6 +19,12 @@ from textual.message import Message
 
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.hsm_figures import HsmFigures
+from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
+from hsmctl.screens.widgets.detail import Detail
+from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
+from hsmctl.screens.widgets.panel import Area, Panel
 
 _MIN_TILE_SIZE = Size(34, 4)
 """The minimum size of a tile, including the blank line below it."""

@@ -12,6 +12,11 @@ from datetime import timedelta
 from itertools import groupby
 from typing import NamedTuple
 
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize, user_names
+from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.screens.state.fleet_state import KnownProblems
 from hsmctl.screens.state.mark_rank import is_problem, rank
 from hsmctl.screens.state.signs import (
@@ -23,11 +28,6 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import values_by_column
-from textual.geometry import Size
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize, user_names
-from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
-from textual.geometry import Size
-
-from hsmctl.base.marks import Mark
 from hsmctl.state.rules.past_check import PASSING_VERDICTS, PastCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceLevel, SyncFinding
 from hsmctl.sync.rules.verdict import check_mark

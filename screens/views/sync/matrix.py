@@ -15,6 +15,10 @@ from functools import lru_cache
 from itertools import groupby
 from textwrap import wrap
 
+from textual.geometry import Size
+
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize, shorten
 from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
 from hsmctl.screens.state.cluster_problems import replica_mark
 from hsmctl.screens.state.fleet_state import KnownProblems
@@ -29,10 +33,6 @@ from hsmctl.screens.widgets.check_verdict import key_count, replica_tiles
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tiles import tile_lines
-from textual.geometry import Size
-
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize, shorten
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.history import sparks
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey

@@ -22,6 +22,19 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from textual import on
+from textual.app import ComposeResult
+from textual.geometry import Size
+
+from hsmctl.app.form_fields import FieldValues, Form
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.home_paths import expand_home
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.text_format import age, join_first_names, pluralize
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
@@ -52,19 +65,6 @@ from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.repair_text import finished_repair_lines, repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
-from textual import on
-from textual.app import ComposeResult
-from textual.geometry import Size
-
-from hsmctl.app.form_fields import FieldValues, Form
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Ok
-from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.base.home_paths import expand_home
-from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import age, join_first_names, pluralize
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding

@@ -9,10 +9,6 @@ from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
-from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from textual.geometry import Size
 
 from hsmctl.base.errors import HsmctlError
@@ -20,6 +16,10 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
+from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines

@@ -18,6 +18,14 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar
 
+from textual.geometry import Size
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import UsageError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import instant, join_first_names, pluralize, shorten
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.cli.time_options import in_utc
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background_threads import call
@@ -33,14 +41,6 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import finding_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-from textual.geometry import Size
-
-from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import UsageError
-from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, join_first_names, pluralize, shorten
-from hsmctl.base.time_limit import seconds_left
-from hsmctl.cli.time_options import in_utc
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 

@@ -7,8 +7,6 @@ import re
 import shlex
 from pathlib import Path
 
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
 from support.command_parameters import EVERY
 from support.command_run import Ran
 from support.healthy.shaped_world import ShapedWorld
@@ -16,6 +14,8 @@ from support.healthy.shapes import Shape
 from support.world import CLUSTER
 
 import hsmctl
+from hsmctl.screens.state.cluster_verdict import cluster_verdict
+from hsmctl.screens.state.context_session import ContextSession
 
 IN_THE_TREE = sorted(
     {path for path, verb, _ in EVERY for option in verb.params if "nagios" in (getattr(option, "help", "") or "")}

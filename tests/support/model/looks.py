@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 
-from hsmctl.screens.state.sync_check import CheckOptions
 from support.model.cloud import Mishaps
 from support.model.judge import Sight, wrong_items
 from support.model.monitors import read_status, shown_in
 from support.model.true_cluster import ITEM_NAME
 
 from hsmctl.aws.cluster import HsmState
+from hsmctl.screens.state.sync_check import CheckOptions
 
 
 def check(scene):

@@ -7,8 +7,6 @@ import shlex
 from contextlib import nullcontext
 from functools import cached_property
 
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
 from support.command_run import Ran, hsmctl
 from support.full_disk import full_disk
 from support.host.memory_clients import ADMIN_PASSWORD
@@ -24,6 +22,8 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.base.state_url import StateUrl
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session_group import SessionGroup
 from hsmctl.token.io.pin_breaker import FileBreaker
 
 KILLED = 137

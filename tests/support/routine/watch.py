@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import cycle
 
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
 from support.command_run import Ran
 from support.healthy.checks import CRON_LINE, NAGIOS_LINES
 from support.model.timeline import MINUTE
@@ -18,6 +16,8 @@ from support.routine.world import UNTOUCHED_KEY, RoutineWorld
 from support.world import CLUSTER, HSMS
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session_group import SessionGroup
 
 EXPORTER = "metrics write hsmctl.prom --sync-every 5m --require-keys"
 """The line of `metrics unit`. The alert rules fire on the levels that it writes."""

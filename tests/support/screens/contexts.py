@@ -5,14 +5,13 @@ from __future__ import annotations
 import io
 from pathlib import Path
 
-from hsmctl.screens.state.other_contexts import OtherContexts
-
 from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Settings
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
+from hsmctl.screens.state.other_contexts import OtherContexts
 
 
 def configured(folder: Path, *connections: Connection) -> OtherContexts:

@@ -15,8 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
-from hsmctl.screens.widgets.wait_window import WaitWindow
 from support.screens.contexts import configured
 from support.screens.late_answers import LateAnswers
 from support.screens.random_user import RandomUser
@@ -29,6 +27,8 @@ from textual.worker import WorkerFailed
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.connection import Connection
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.widgets.wait_window import WaitWindow
 
 _SESSION = 500
 """Events after which the UI is closed wherever it is, and opened on another world."""

@@ -8,12 +8,13 @@ import string
 from collections import Counter, deque
 from collections.abc import Iterator
 
-from hsmctl.screens.app import HsmctlApp
 from textual import events
 from textual.geometry import Size
 from textual.keys import _character_to_key, key_to_character
 from textual.message import Message
 from textual.widgets import Input
+
+from hsmctl.screens.app import HsmctlApp
 
 HANG = 30.0
 """Seconds in which the app must have taken the events so far; enough for a busy machine."""

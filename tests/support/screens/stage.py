@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from hsmctl.screens.app import HsmctlApp
 from support.world import World
 from textual.events import Paste
 from textual.pilot import Pilot
@@ -20,6 +19,7 @@ from textual.worker import Worker, WorkerCancelled
 
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
+from hsmctl.screens.app import HsmctlApp
 
 NEVER = 3_600.0
 """A refresh interval longer than any test, in seconds."""

@@ -12,7 +12,6 @@ from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.wait_window import WaitWindow
-
 from hsmctl.token.rules.pkcs11_uri import Uri
 
 WORKLOAD = "-of-app"
