@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, UsageError
-from hsmctl.screens.state.other_contexts import OtherContexts
+from hsmctl.screens.state.session.other_contexts import OtherContexts
 
 if TYPE_CHECKING:
     from hsmctl.base.settings import Ui
     from hsmctl.cli.session import Session
     from hsmctl.screens.app import HsmctlApp
-    from hsmctl.screens.state.session_group import OpenedContexts
+    from hsmctl.screens.state.session.session_group import OpenedContexts
 
 
 def run(
@@ -82,7 +82,7 @@ def named_screen(words: Sequence[str], is_cluster: Callable[[str], bool] = lambd
     if not words:
         return None
     from hsmctl.screens.frame.unavailable_command import find_command
-    from hsmctl.screens.state.command_list import NOUNS
+    from hsmctl.screens.state.commands.command_list import NOUNS
 
     name, *rest = words
     screen = find_command(name, NOUNS)
@@ -185,7 +185,7 @@ def invalid_settings(ui: Ui) -> Iterator[tuple[str, UsageError]]:
 
 def _open_chosen_contexts(command: Session, contexts: Sequence[str], regions: Sequence[str]) -> OpenedContexts:
     """Open the current context, or all contexts and regions asked for."""
-    from hsmctl.screens.state.session_group import OpenedContexts, open_contexts
+    from hsmctl.screens.state.session.session_group import OpenedContexts, open_contexts
 
     if not (contexts or regions):
         return OpenedContexts((command.connection,))

@@ -32,11 +32,17 @@ from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals
-from hsmctl.screens.state.background_threads import call, start
-from hsmctl.screens.state.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.session_group import ALL, OpenedContexts, UnopenedContext, open_contexts, open_sessions
+from hsmctl.screens.state.background.background_threads import call, start
+from hsmctl.screens.state.commands.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.session.other_contexts import OtherContexts
+from hsmctl.screens.state.session.session_group import (
+    ALL,
+    OpenedContexts,
+    UnopenedContext,
+    open_contexts,
+    open_sessions,
+)
 from hsmctl.screens.views.fleet.screen import FleetScreen
 from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 

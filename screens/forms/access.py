@@ -11,7 +11,7 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.host.rules.user import HsmUser, check_name
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import host_picks
-from hsmctl.screens.state.typed_settings import ADDRESS
+from hsmctl.screens.state.settings.typed_settings import ADDRESS
 
 _ROLES = (Pick("crypto-user", "Crypto user"), Pick("admin", "Admin"))
 _TYPED = "typed"

@@ -16,8 +16,8 @@ from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.settings.hints import BLANKS, FILE, PASSWORD_SOURCE
 from hsmctl.base.settings.keys import dotted_name
-from hsmctl.screens.state.capitals import label_text
-from hsmctl.screens.state.setting_advice import setting_label, settings_in, settings_in_words
+from hsmctl.screens.state.words.capitals import label_text
+from hsmctl.screens.state.words.setting_advice import setting_label, settings_in, settings_in_words
 
 _HELP = {"price_per_hour": "In USD for one HSM, such as 1.60."}
 _PASSWORD_HELP = "Its place, never the password: secretsmanager:NAME, ssm:NAME or file:PATH."  # noqa: S105

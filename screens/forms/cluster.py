@@ -23,8 +23,8 @@ from hsmctl.screens.forms.access import new_host_fields, takes_new_hosts
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import host_picks, subnet_pick, zone_picks
-from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS
+from hsmctl.screens.state.background.file_lookups import FILES
+from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS
 from hsmctl.token.replicas import missing_setting
 
 _BALANCED = "balanced"

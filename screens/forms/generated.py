@@ -13,7 +13,7 @@ from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, first
 from hsmctl.base.marks import Mark
 from hsmctl.screens.forms.dependent_fields import hide_if_irrelevant
 from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.state.commands.command import ArgumentKind
 
 _NEW_LABELS = frozenset(("key", verb) for verb in ("generate", "import", "unwrap", "derive", "rename"))
 """The commands whose field `label` is the new label of a key."""

@@ -27,7 +27,7 @@ from hsmctl.app.form_fields import Field, FieldValues, Form, Layout
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
-from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.state.commands.command import ArgumentKind
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

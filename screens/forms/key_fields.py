@@ -11,8 +11,8 @@ from itertools import count
 from hsmctl.app.form_fields import Field, FieldValues, Layout, first
 from hsmctl.base.marks import Mark
 from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.state.file_lookups import FILES
-from hsmctl.screens.state.key_rows import KeyGroupRow
+from hsmctl.screens.state.background.file_lookups import FILES
+from hsmctl.screens.state.content.key_rows import KeyGroupRow
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_name import unique_label
 from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri

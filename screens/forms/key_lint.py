@@ -20,7 +20,7 @@ from hsmctl.key.rules.lint_rules import Broken
 from hsmctl.key.rules.sharing import FEW, sharing_check
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_rows
-from hsmctl.screens.state.key_rows import KeyGroupRow
+from hsmctl.screens.state.content.key_rows import KeyGroupRow
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_purpose import HALVES, PURPOSE_WORDS, attributes_for, parse_attributes
 

@@ -14,7 +14,7 @@ from hsmctl.key.rules.wrap_options import RSA_WRAPS
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import chosen_key, file_stem, output_file_field, with_remaining_fields
-from hsmctl.screens.state.key_rows import KeyGroupRow, keys_seen_by
+from hsmctl.screens.state.content.key_rows import KeyGroupRow, keys_seen_by
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import unique_label
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES

@@ -24,7 +24,7 @@ from hsmctl.screens.forms.key_fields import (
     output_file_field,
     with_remaining_fields,
 )
-from hsmctl.screens.state.file_lookups import FILES
+from hsmctl.screens.state.background.file_lookups import FILES
 from hsmctl.token.rules.key import KeyKind, ObjectClass
 from hsmctl.token.rules.mechanism import MAKES
 

@@ -16,7 +16,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.creation_checks import ClusterSubnet
 from hsmctl.screens.forms.job import FormSituation
-from hsmctl.screens.state.command import ArgumentKind
+from hsmctl.screens.state.commands.command import ArgumentKind
 
 _KINDS: Mapping[str, ArgumentKind] = {
     "backup": ArgumentKind.BACKUP,

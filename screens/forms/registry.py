@@ -24,7 +24,7 @@ from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
-from hsmctl.screens.state.window_wording import with_fields_named
+from hsmctl.screens.state.words.window_wording import with_fields_named
 
 JOBS: Mapping[tuple[str, ...], Job] = {
     ("client", "add"): add_client,

@@ -19,9 +19,9 @@ from hsmctl.base.settings.editor import ConfigFile
 from hsmctl.base.waiver import Waiver
 from hsmctl.connection import Connection
 from hsmctl.key.rules.lint_waivers import key_name
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyGroupRow
-from hsmctl.screens.state.saved_settings import is_saved, save_settings
+from hsmctl.screens.state.content.key_rows import KeyGroupRow
+from hsmctl.screens.state.settings.saved_settings import is_saved, save_settings
+from hsmctl.screens.state.words.capitals import capital
 
 _USUAL_TERM = timedelta(days=90)
 _LABEL = "label"

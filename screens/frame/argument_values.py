@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from hsmctl.screens.state.command import ArgumentKind
-from hsmctl.screens.state.session_group import ALL
+from hsmctl.screens.state.commands.command import ArgumentKind
+from hsmctl.screens.state.session.session_group import ALL
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen

@@ -32,11 +32,11 @@ from hsmctl.screens.frame.row_filter import RowFilter
 from hsmctl.screens.frame.screen_bars import ScreenBars
 from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.frame.zoom import Zoom
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, bindings
-from hsmctl.screens.state.command_list import ATTENTION, COMMON, FIX, SYNC
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hints import error_hint, error_text
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, bindings
+from hsmctl.screens.state.commands.command_list import ATTENTION, COMMON, FIX, SYNC
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.words.hints import error_hint, error_text
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
 from hsmctl.screens.widgets.panel import Area
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
     from hsmctl.screens.frame.own_data import OwnData
-    from hsmctl.screens.state.sync_check import CheckOptions
+    from hsmctl.screens.state.facts.sync_check import CheckOptions
     from hsmctl.status.rules.problem import Problem
 
 
@@ -411,7 +411,7 @@ class BaseScreen(DataScreen):
             if self.cluster:
                 self.check_everything(self.cluster)
             return
-        from hsmctl.screens.state.check_arguments import check_options
+        from hsmctl.screens.state.commands.check_arguments import check_options
 
         try:
             name, options = check_options(arguments, self.session.connection)
@@ -433,7 +433,7 @@ class BaseScreen(DataScreen):
 
     def check_tokens(self, token: ShownToken, arguments: str) -> None:
         """Compare a token with the others of its context. The arguments are those of `sync check`."""
-        from hsmctl.screens.state.check_arguments import token_check_options
+        from hsmctl.screens.state.commands.check_arguments import token_check_options
 
         try:
             options = token_check_options(arguments, token.session.connection)

@@ -13,11 +13,11 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.frame import hold
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BACKUPS, OVERVIEW, TABS, TOKENS
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.short_names import cluster_name
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import BACKUPS, OVERVIEW, TABS, TOKENS
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.table import Table
 from hsmctl.sync.rules.repair_list import FinishedRepair
 

@@ -33,12 +33,12 @@ from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.frame.plan_change import CANCELLED, changes_allowed, confirm_and_apply, run_covered
 from hsmctl.screens.frame.settings_prompt import settings_prompt
 from hsmctl.screens.frame.unavailable_command import is_undeclared
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.plan_wording import failed_check_fixes
-from hsmctl.screens.state.typed_settings import TypedSettings, shell_line
-from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.settings.typed_settings import TypedSettings, shell_line
+from hsmctl.screens.state.words.plan_wording import failed_check_fixes
+from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.answer_text import answer_lines
 from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
 from hsmctl.screens.widgets.glyph import Spans

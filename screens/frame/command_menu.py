@@ -11,8 +11,8 @@ from functools import partial
 
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import why_unavailable
-from hsmctl.screens.state.command import Offer, UiCommand, keycaps, uses_aws
-from hsmctl.screens.state.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
+from hsmctl.screens.state.commands.command import Offer, UiCommand, keycaps, uses_aws
+from hsmctl.screens.state.commands.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
 from hsmctl.screens.widgets.header import KeyLine
 
 
@@ -68,7 +68,7 @@ class CommandMenu:
 
     def open_actions(self) -> None:
         """Open the menu of everything that can be done here; what does not fit the selected item comes last."""
-        from hsmctl.screens.state.action_groups import grouped_actions
+        from hsmctl.screens.state.commands.action_groups import grouped_actions
 
         screen = self._screen
         groups = grouped_actions(self.offers(), screen.opened_by, screen.target_name, screen.why_unfit)

@@ -12,8 +12,8 @@ from textual.command import DiscoveryHit, Hit, Hits, Provider
 from textual.content import Content
 
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BASIC, COMMON
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import BASIC, COMMON
 
 _KEYS_WIDTH = 8
 _NAMES_WIDTH = 14

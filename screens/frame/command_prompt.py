@@ -12,8 +12,8 @@ from dataclasses import replace
 from hsmctl.screens.frame.command_runner import CommandRunner
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import reachable_commands, read_line, why_refused
-from hsmctl.screens.state.command import UiCommand, completions
-from hsmctl.screens.state.command_list import ADD
+from hsmctl.screens.state.commands.command import UiCommand, completions
+from hsmctl.screens.state.commands.command_list import ADD
 from hsmctl.screens.widgets.prompt import CommandLine
 
 

@@ -17,9 +17,9 @@ from textual.message import Message
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CHECK, REFRESH
-from hsmctl.screens.state.session_group import context_name
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import CHECK, REFRESH
+from hsmctl.screens.state.session.session_group import context_name
 
 if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow

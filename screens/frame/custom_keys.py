@@ -12,7 +12,7 @@ from difflib import get_close_matches
 
 from hsmctl.base.errors import UsageError
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.command_list import ALL
+from hsmctl.screens.state.commands.command_list import ALL
 
 _KEY_PATTERN = r"(?:(?:ctrl|shift|alt|super)\+)*[A-Za-z0-9_]+"
 _KEY_LIST = re.compile(f"{_KEY_PATTERN}(?:,{_KEY_PATTERN})*")

@@ -23,11 +23,11 @@ from textual.screen import Screen
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.session_app import SessionApp
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.commands.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
+from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans
@@ -62,7 +62,7 @@ def _size_classes(size: Size) -> Iterator[str]:
 
 def screen_of_problem(problem: Problem) -> str:
     """Return the name of the screen that shows a problem best."""
-    from hsmctl.screens.state.problem_screens import screen_of  # the first frame imports no rules
+    from hsmctl.screens.state.verdicts.problem_screens import screen_of  # the first frame imports no rules
 
     return screen_of(problem)
 
@@ -235,14 +235,14 @@ class DataScreen(Screen[None]):
         """Return the problems with the topics that this screen covers, worst first."""
         if not self.fleet.problems:  # the first frame imports no rules
             return ()
-        from hsmctl.screens.state.signs import tab_subject
+        from hsmctl.screens.state.verdicts.signs import tab_subject
 
         return list(filter(tab_subject(self.noun), self.known_problems.problems))
 
     def banner_verdict(self, seen: tuple[Mark, str, str]) -> tuple[Mark, str, str]:
         """Return the banner's mark, word and sentence: the screen's own result `seen`, unless a problem is worse."""
-        from hsmctl.screens.state.cluster_verdict import verdict_of
-        from hsmctl.screens.state.signs import tab_subject
+        from hsmctl.screens.state.verdicts.cluster_verdict import verdict_of
+        from hsmctl.screens.state.verdicts.signs import tab_subject
 
         return verdict_of(tab_subject(self.noun), self.known_problems, seen)
 

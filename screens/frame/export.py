@@ -18,7 +18,7 @@ from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.home_paths import expand_home
 from hsmctl.base.output_files import FileKind, write_output
-from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table import Table
 

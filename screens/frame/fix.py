@@ -19,11 +19,11 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.screens.frame.unavailable_command import UI_EQUIVALENTS, read_line, why_refused
-from hsmctl.screens.state import command_list as commands
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.stopped_lab import LAB_STOPPED, start_lab
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands import command_list as commands
+from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED, start_lab
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.window import TextWindow
@@ -227,8 +227,8 @@ def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
 
 def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:
     """Run a sync check with the fix's arguments, for this once and without leaving the screen."""
-    from hsmctl.screens.state.check_arguments import check_options
-    from hsmctl.screens.state.sync_check import CheckOptions
+    from hsmctl.screens.state.commands.check_arguments import check_options
+    from hsmctl.screens.state.facts.sync_check import CheckOptions
 
     # `step_checks` has the clusters for which such a suggested check is running or waiting.
     if cluster.cluster_id in screen.session.fleet.step_checks:

@@ -12,7 +12,7 @@ from hsmctl.screens.frame.command_prompt import CommandPrompt
 from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import find_command
-from hsmctl.screens.state.command_list import ABANDON
+from hsmctl.screens.state.commands.command_list import ABANDON
 
 
 class Handover:

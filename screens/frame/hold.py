@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import instant
 from hsmctl.change.storage import Hold
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.sync.holds import ClusterHolds
 

@@ -13,11 +13,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
-from hsmctl.screens.state.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
+from hsmctl.screens.state.commands.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.screens.state.context_session import ShownToken
+    from hsmctl.screens.state.session.context_session import ShownToken
     from hsmctl.status.rules.problem import Problem
 
 _TOKEN_SCREENS = (KEY.name, SYNC.name)
@@ -171,7 +171,7 @@ class Navigation:
 
     def _go_to_hsm(self, name: str) -> None:
         """Open the HSM whose id ends with `name`; without a name, the cluster's HSM with the worst state."""
-        from hsmctl.screens.state.cluster_problems import worst_hsms_first
+        from hsmctl.screens.state.verdicts.cluster_problems import worst_hsms_first
 
         screen = self._screen
         fleet = screen.hsmctl_app.sessions.fleet

@@ -10,9 +10,9 @@ from typing import Any
 from textual import on
 
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.screens.widgets.table import Table
 
 

@@ -21,7 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.screens.forms.access import takes_new_hosts
-from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import error_lines

@@ -29,13 +29,13 @@ from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command_list import INITIALIZATION, RESUME
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
-from hsmctl.screens.state.session_group import context_name
-from hsmctl.screens.state.shared_forms import APPROVE
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command_list import INITIALIZATION, RESUME
+from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
+from hsmctl.screens.state.commands.shared_forms import APPROVE
+from hsmctl.screens.state.session.session_group import context_name
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
 
 if TYPE_CHECKING:
     from textual.worker import Worker
@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from hsmctl.screens.frame.base_screen import BaseScreen
     from hsmctl.screens.frame.session_app import SessionApp
     from hsmctl.screens.frame.settings_prompt import SettingsPrompt
-    from hsmctl.screens.state.context_session import ContextSession
-    from hsmctl.screens.state.running_change import RunningChange
+    from hsmctl.screens.state.facts.running_change import RunningChange
+    from hsmctl.screens.state.session.context_session import ContextSession
     from hsmctl.screens.widgets.confirm_window import Status
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
@@ -250,7 +250,7 @@ class _Review:
         from hsmctl.app import forms
         from hsmctl.screens.frame.plan_fixes import plan_fixes
         from hsmctl.screens.frame.settings_prompt import settings_prompt
-        from hsmctl.screens.state.plan_wording import plan_advice
+        from hsmctl.screens.state.words.plan_wording import plan_advice
 
         connection = self._session.connection
         connection.logins.forget_refused()

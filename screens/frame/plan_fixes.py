@@ -15,8 +15,8 @@ from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.key.rules.change_steps import DISABLE_INSTEAD, KeyAction
 from hsmctl.screens.frame.fix import command_title, form_line
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
-from hsmctl.screens.state.command_list import RESUME
-from hsmctl.screens.state.plan_offer import PlanFix
+from hsmctl.screens.state.commands.command_list import RESUME
+from hsmctl.screens.state.commands.plan_offer import PlanFix
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 

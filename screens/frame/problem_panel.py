@@ -12,8 +12,8 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from hsmctl.base.text_format import age, clock_time, list_names
-from hsmctl.screens.state.capitals import capital, sentence
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.words.capitals import capital, sentence
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign

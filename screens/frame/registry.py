@@ -9,7 +9,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.commands.command import UiCommand
 
 _SCREENS = {
     "sync": "sync.screen.SyncScreen",

@@ -18,8 +18,8 @@ from datetime import datetime, timedelta
 from hsmctl.base.errors import Denied, LoginBlocked, PinRefused
 from hsmctl.base.marks import Mark
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.session.context_session import ContextSession
 
 
 class Reloader:

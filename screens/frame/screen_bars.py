@@ -16,8 +16,8 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import (
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import (
     ACTIONS,
     ARM,
     ATTENTION,
@@ -35,8 +35,8 @@ from hsmctl.screens.state.command_list import (
     TOKEN_TABS,
     TOKENS,
 )
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 
@@ -122,7 +122,7 @@ def _tab_marks(screen: DataScreen) -> dict[str, Mark]:
     known_problems = KnownProblems(screen.cluster_problems())
     if not known_problems.problems:  # the first frame imports no rules
         return {}
-    from hsmctl.screens.state.signs import area_subject, sign_of
+    from hsmctl.screens.state.verdicts.signs import area_subject, sign_of
 
     marks: dict[str, Mark] = {}
     for noun in dict.fromkeys(map(screen_of_problem, known_problems.problems)):
@@ -229,7 +229,7 @@ def _problem_summary(sessions: SessionGroup) -> Spans:
 
 def _overall_state(sessions: SessionGroup, healthy_words: str) -> Spans:
     """Return the sign of all that is shown, with the number of problems or else these words."""
-    from hsmctl.screens.state.signs import everything, sign_of
+    from hsmctl.screens.state.verdicts.signs import everything, sign_of
 
     known_problems = sessions.known_problems
     mark = sign_of(everything, known_problems)

@@ -25,22 +25,22 @@ from textual.worker import Worker
 from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
-from hsmctl.screens.state.background_commands import BackgroundCommands
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.last_known import keep_last_known
-from hsmctl.screens.state.other_contexts import OtherContexts
-from hsmctl.screens.state.preferences import Preferences, PreferencesFile, usable_interval
-from hsmctl.screens.state.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.background.background_commands import BackgroundCommands
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.last_known import keep_last_known
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.session.other_contexts import OtherContexts
+from hsmctl.screens.state.session.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
+from hsmctl.screens.state.settings.preferences import Preferences, PreferencesFile, usable_interval
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.base_app import BaseApp
 
 if TYPE_CHECKING:
     from textual.timer import Timer
 
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.screens.state.sync_check import CheckOptions
+    from hsmctl.screens.state.facts.sync_check import CheckOptions
 
 LAB_EVERY = 15.0
 """Seconds between two refreshes in the lab."""
@@ -265,7 +265,7 @@ class SessionApp(BaseApp[None]):
         self._preferences_file.keep(self.preferences)
         for session in self.sessions.members:
             if session.fleet.statuses and session.fleet.error is None:
-                from hsmctl.screens.state.cluster_verdict import last_known
+                from hsmctl.screens.state.verdicts.cluster_verdict import last_known
 
                 keep_last_known(session.connection, last_known(session.fleet))
 

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING
 from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.base.errors import HsmctlError
 from hsmctl.screens.forms.advised_settings import set_advised, settings_form
-from hsmctl.screens.state.saved_settings import is_saved, save_settings, use_until_quit
-from hsmctl.screens.state.setting_advice import offered_settings
+from hsmctl.screens.state.settings.saved_settings import is_saved, save_settings, use_until_quit
+from hsmctl.screens.state.words.setting_advice import offered_settings
 from hsmctl.screens.widgets.form_window import FormWindow
 
 if TYPE_CHECKING:

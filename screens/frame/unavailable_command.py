@@ -11,8 +11,8 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state import command_list
-from hsmctl.screens.state.command import (
+from hsmctl.screens.state.commands import command_list
+from hsmctl.screens.state.commands.command import (
     CommandTarget,
     UiCommand,
     always,

@@ -14,9 +14,9 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.problem_panel import problem_columns, problem_keys, show_problems
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CHECK, FILTER, FIX, OPEN
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import CHECK, FILTER, FIX, OPEN
+from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.screens.views.fleet.table import fleet_verdict
 from hsmctl.screens.widgets.check_verdict import hsm_tiles
 from hsmctl.screens.widgets.facts import problem_lines

@@ -28,12 +28,12 @@ from hsmctl.posture.rules.facts import BackupCopies
 from hsmctl.recovery.rules.proof import PROOF_AGE
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import sentence
-from hsmctl.screens.state.cluster_verdict import problem_verdict
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command
-from hsmctl.screens.state.command_list import CHECK, FILTER
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command, report_command
+from hsmctl.screens.state.commands.command_list import CHECK, FILTER
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_verdict import problem_verdict
+from hsmctl.screens.state.words.capitals import sentence
 from hsmctl.screens.views.initialization.screen import UP
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn

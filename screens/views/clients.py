@@ -31,9 +31,11 @@ from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.frame.row_data import RowData
-from hsmctl.screens.state.background_threads import THREADS, call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.client_rows import (
+from hsmctl.screens.state.background.background_threads import THREADS, call
+from hsmctl.screens.state.commands.command import UiCommand, form_command, report_command
+from hsmctl.screens.state.commands.command_list import DESCRIBE, FIX, PROBE, SHELL
+from hsmctl.screens.state.commands.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.content.client_rows import (
     ClientRow,
     ClusterCheck,
     HostReading,
@@ -44,16 +46,14 @@ from hsmctl.screens.state.client_rows import (
     read_host,
     read_probes,
 )
-from hsmctl.screens.state.cluster_problems import problems_of
-from hsmctl.screens.state.command import UiCommand, form_command, report_command
-from hsmctl.screens.state.command_list import DESCRIBE, FIX, PROBE, SHELL
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.hints import error_hint, error_text
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
-from hsmctl.screens.state.shell_commands import for_shell
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_problems import problems_of
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_hint, error_text
+from hsmctl.screens.state.words.shell_commands import for_shell
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading

@@ -25,15 +25,15 @@ from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import CHECK, COPY, FILTER, FIX, REFRESH
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import CHECK, COPY, FILTER, FIX, REFRESH
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
 )
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines

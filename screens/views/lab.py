@@ -31,13 +31,13 @@ from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.frame.session_app import SessionApp
-from hsmctl.screens.state.background_threads import call, stream
-from hsmctl.screens.state.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.command_list import CLEAR, FILTER, INJECT, PLAY
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.state.background.background_threads import call, stream
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand
+from hsmctl.screens.state.commands.command_list import CLEAR, FILTER, INJECT, PLAY
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.short_names import zone_names
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import Detail, fact_lines, heading

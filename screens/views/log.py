@@ -20,12 +20,12 @@ from hsmctl.base.text_format import age, instant, pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import DESCRIBE, FILTER, OPEN, OPERATION
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.journal_page import JournalPage, read_page
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import DESCRIBE, FILTER, OPEN, OPERATION
+from hsmctl.screens.state.content.journal_page import JournalPage, read_page
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import fact_lines, heading

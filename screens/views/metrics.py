@@ -19,13 +19,13 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_problems import unfinished_beside_clusters
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.commands.command import UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import DESCRIBE
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_problems import unfinished_beside_clusters
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.facts import Fact, finding_lines, section

@@ -28,17 +28,17 @@ from hsmctl.cluster.rules.takeover import takeover_warning_after
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.plan_change import confirm_and_resume
-from hsmctl.screens.state.background_commands import BackgroundResult
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ABANDON, DESCRIBE, FILTER, FIX, RESUME
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.journal_page import JournalPage, read_page
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.step_counter import numbered_rows, step_count
+from hsmctl.screens.state.background.background_commands import BackgroundResult
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import ABANDON, DESCRIBE, FILTER, FIX, RESUME
+from hsmctl.screens.state.content.journal_page import JournalPage, read_page
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.facts.step_counter import numbered_rows, step_count
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines

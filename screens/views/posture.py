@@ -18,12 +18,12 @@ from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import COPY, FILTER, FIX, OPEN, REFRESH
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import COPY, FILTER, FIX, OPEN, REFRESH
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading, note_lines

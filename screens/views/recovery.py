@@ -30,11 +30,11 @@ from hsmctl.recovery.rules.what_if import losses, simulate_loss
 from hsmctl.recovery.what_if import WhatIfs
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.fix import fix_title
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import FILTER, FIX, REFRESH
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import FILTER, FIX, REFRESH
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.views.backups import DRILL
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn

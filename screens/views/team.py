@@ -22,11 +22,11 @@ from hsmctl.base.text_format import age, pluralize
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import DESCRIBE
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import DESCRIBE
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines

@@ -28,14 +28,14 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.command_runner import HandedOver
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.row_data import RowData
-from hsmctl.screens.state.command import UiCommand, has_several_tokens
-from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, KEY, OPEN, SYNC
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.hints import error_hint
-from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
-from hsmctl.screens.state.shell_commands import for_shell
-from hsmctl.screens.state.token_reader import TokenReader
+from hsmctl.screens.state.commands.command import UiCommand, has_several_tokens
+from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, KEY, OPEN, SYNC
+from hsmctl.screens.state.commands.shared_forms import COMPARE, FAILED_LOGINS, MECHANISMS, RESET_LOGIN, TEST_TOKEN
+from hsmctl.screens.state.content.token_reader import TokenReader
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.words.hints import error_hint
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import check_verdict, token_status
 from hsmctl.screens.widgets.column import TableColumn

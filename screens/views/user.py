@@ -32,18 +32,18 @@ from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command
-from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.events import event_mark, event_title
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.shared_forms import APPROVE, FAILED_LOGINS, RESET_LOGIN
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, FIX
+from hsmctl.screens.state.commands.shared_forms import APPROVE, FAILED_LOGINS, RESET_LOGIN
+from hsmctl.screens.state.content.events import event_mark, event_title
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.signs import (
     sign_of,
     user_subject,
 )
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.views.cluster.details import change_lines
 from hsmctl.screens.views.timeline.recent_events import read_recent_events
 from hsmctl.screens.widgets.approval_text import approval_dots, signature_lines, time_left_span

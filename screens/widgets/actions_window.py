@@ -18,8 +18,8 @@ from textual.events import Key, Paste
 from textual.widgets import Static
 
 from hsmctl.base.text_format import printable
-from hsmctl.screens.state.command import Offer, UiCommand, keycaps
-from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
+from hsmctl.screens.state.commands.command import Offer, UiCommand, keycaps
+from hsmctl.screens.state.commands.menu_search import begins_an_entry, matching_offers
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 from hsmctl.screens.widgets.grouped_table import GroupedTable

@@ -15,8 +15,8 @@ from textual.containers import Horizontal, Vertical
 from textual.widgets import Button, Input, Static
 
 from hsmctl.base.errors import Denied
-from hsmctl.screens.state.arming import Arming
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.session.arming import Arming
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Window

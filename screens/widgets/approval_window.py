@@ -18,9 +18,9 @@ from hsmctl.access.approval_signing import ApprovalSigner
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.approval_text import signature_lines
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, content, sign

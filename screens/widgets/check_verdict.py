@@ -8,16 +8,16 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize, user_names
-from hsmctl.screens.state.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
-from hsmctl.screens.state.context_session import ShownToken
-from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.session.context_session import ShownToken
+from hsmctl.screens.state.verdicts.cluster_problems import check_mark, hsm_marks, hsm_problem, replica_mark
+from hsmctl.screens.state.verdicts.signs import (
     hsm_subject,
     sign_of,
     tab_subject,
 )
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC

@@ -14,7 +14,7 @@ from typing import Any
 
 from textual.app import App
 
-from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.background.background_threads import call
 
 _XCLIP = ("xclip", "-selection", "clipboard")
 _PROGRAMS = (("pbcopy",), ("wl-copy",), _XCLIP)

@@ -38,11 +38,11 @@ from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.plan_offer import PlanFix, PlanOffer
-from hsmctl.screens.state.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
-from hsmctl.screens.state.step_counter import has_phases, numbered_rows, rows_by_phase
+from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
+from hsmctl.screens.state.facts.step_counter import has_phases, numbered_rows, rows_by_phase
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
 from hsmctl.screens.widgets import plan_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail

@@ -14,9 +14,9 @@ from hsmctl.aws.cluster import Certificates, Cluster, Hsm
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import instant
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_hint
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_hint
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign

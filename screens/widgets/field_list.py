@@ -29,7 +29,7 @@ from hsmctl.app.form_choices import choice_words
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Layout, prepare_initial_form
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.file_lookups import FILES
+from hsmctl.screens.state.background.file_lookups import FILES
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.picker import Picker

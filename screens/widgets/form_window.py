@@ -25,9 +25,9 @@ from textual.widgets import Button, Static
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.state.typed_settings import shell_line
-from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.state.background.background_threads import start, wait_for
+from hsmctl.screens.state.settings.typed_settings import shell_line
+from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_list import Control, FieldList

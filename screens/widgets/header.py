@@ -18,7 +18,7 @@ from textual.message import Message
 from textual.widget import Widget
 
 from hsmctl.base.text_format import shorten
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 
 _MIN_NAME_WIDTH = 7

@@ -12,8 +12,8 @@ from textual.content import Content
 
 from hsmctl.base.marks import SIGNS
 from hsmctl.base.row_filter import GRAMMAR
-from hsmctl.screens.state.command import Offer, UiCommand
-from hsmctl.screens.state.command_list import COMMON, SECTIONS
+from hsmctl.screens.state.commands.command import Offer, UiCommand
+from hsmctl.screens.state.commands.command_list import COMMON, SECTIONS
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.detail import Detail, side_by_side
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign

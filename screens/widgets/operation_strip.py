@@ -11,9 +11,9 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, pluralize, shorten
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command_list import OPERATION
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.commands.command_list import OPERATION
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign

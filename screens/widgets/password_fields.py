@@ -13,7 +13,7 @@ from textual.widgets import Input, Static
 from hsmctl.app.plan_secrets import SecretQuestion
 from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import shorten
-from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.glyph import TextRole, content
 

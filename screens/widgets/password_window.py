@@ -18,7 +18,7 @@ from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
-from hsmctl.screens.state.capitals import capital
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window

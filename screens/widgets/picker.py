@@ -15,7 +15,7 @@ from textual.message import Message
 from textual.widgets import Input, Static
 
 from hsmctl.app.form_fields import Field, FieldKind, Pick
-from hsmctl.screens.state.completion import Completion, paths
+from hsmctl.screens.state.commands.completion import Completion, paths
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content
 
 _VISIBLE_ROWS = 7

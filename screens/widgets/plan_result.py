@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 
 

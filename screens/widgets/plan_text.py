@@ -20,9 +20,9 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.key.rules.change_steps import KeyAction
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.plan_wording import HSM_CHANGES, PlanWording
-from hsmctl.screens.state.step_counter import numbered_rows
+from hsmctl.screens.state.facts.step_counter import numbered_rows
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.plan_wording import HSM_CHANGES, PlanWording
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign

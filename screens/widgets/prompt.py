@@ -19,7 +19,7 @@ from textual.message import Message
 from textual.widget import Widget
 from textual.widgets import Static
 
-from hsmctl.screens.state.completion import Completion
+from hsmctl.screens.state.commands.completion import Completion
 from hsmctl.screens.widgets.glyph import Span, TextRole, content
 from hsmctl.screens.widgets.table import Table
 

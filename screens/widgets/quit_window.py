@@ -19,9 +19,9 @@ from hsmctl.base.command import Command
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import Context
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS

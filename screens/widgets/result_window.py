@@ -23,8 +23,8 @@ from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark
 from hsmctl.base.output_files import NEW_SECRET, write_output
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole, content, sign
 from hsmctl.screens.widgets.window import Frame, ReadingWindow

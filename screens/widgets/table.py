@@ -27,8 +27,8 @@ from textual.reactive import reactive
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import heading_text
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.words.capitals import heading_text
 from hsmctl.screens.widgets.column import ColumnLayout, TableColumn, fit_spans, lay_out, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, needed_filters
 from hsmctl.screens.widgets.span_painter import SpanPainter

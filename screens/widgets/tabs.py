@@ -16,8 +16,8 @@ from textual.geometry import clamp
 from textual.widget import Widget
 
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import BACKUPS, MORE, TIMELINE
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import BACKUPS, MORE, TIMELINE
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.header import KeyLine
 

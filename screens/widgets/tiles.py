@@ -13,8 +13,8 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shorten
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import zone_names
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.words.short_names import zone_names
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, role, sign
 
 _MIN_WIDTH_FOR_LINES = 76

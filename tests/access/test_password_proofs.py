@@ -18,7 +18,7 @@ from hsmctl.access.proof_result import PASSWORD_TEST
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.screens.frame.plan_change import _notify_result
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
 
 RIGHT = "the right one"
 WRONG = "the rihgt one"

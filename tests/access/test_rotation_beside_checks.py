@@ -18,7 +18,7 @@ from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.secret_rounds import REUSE_SECONDS, new_round
 from hsmctl.connection.adapters import login_gate
 from hsmctl.password.passwords import Passwords
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.commands.watch import repeat_check

@@ -13,7 +13,7 @@ from support.lab.rehearsal import rehearsal
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.state.recall import recall
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.sync.checks import KnownTarget, SyncChecks

@@ -30,8 +30,8 @@ from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.operation import operations
 from hsmctl.posture.authors import ChangeAuthors
-from hsmctl.screens.state.cluster_progress import read_progress
-from hsmctl.screens.state.events import read_events
+from hsmctl.screens.state.content.events import read_events
+from hsmctl.screens.state.facts.cluster_progress import read_progress
 from hsmctl.screens.views.log import _link_records as log_records
 
 NOT_NEEDED = {
@@ -85,7 +85,7 @@ OTHER_READERS = (
     "hsmctl/app/team.py",
     "hsmctl/state/shared_state.py",
     # They hand the records to a function that is tried here.
-    "screens/state/journal_page.py",
+    "screens/state/content/journal_page.py",
     "screens/views/backups.py",
     "hsmctl/cluster/parked.py",
     "hsmctl/status/unfinished.py",

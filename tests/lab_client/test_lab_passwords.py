@@ -7,7 +7,7 @@ from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.screens.state.lab_session import LabSession
+from hsmctl.screens.state.session.lab_session import LabSession
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 

@@ -30,7 +30,7 @@ from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
 from hsmctl.base.settings.keys import CLIENT_KEYS, CONTEXT_KEYS, TOKEN_KEYS, UI_KEYS
 from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 from hsmctl.net.rules.finding import FindingCode
-from hsmctl.screens.state.command_list import ALL
+from hsmctl.screens.state.commands.command_list import ALL
 
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}

@@ -25,7 +25,7 @@ from support.integration.service_world import HostFile, MemoryServiceHost
 from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
-from hsmctl.screens.state.preferences import PreferencesFile
+from hsmctl.screens.state.settings.preferences import PreferencesFile
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.certificates import CertificateKind, certificate_readings

@@ -12,7 +12,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
-from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.plan_text import plan_lines
 
 

@@ -12,8 +12,8 @@ from textual.color import Color
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import join_first_names
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import state_word, zone_names
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.words.short_names import state_word, zone_names
 from hsmctl.screens.widgets.glyph import AsciiFilter, role
 from hsmctl.screens.widgets.theme import default_theme
 from hsmctl.state.rules.past_check import Cell

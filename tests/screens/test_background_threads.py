@@ -14,7 +14,7 @@ import pytest
 
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.time_limit import TimeLimit, apply_limit
-from hsmctl.screens.state.background_threads import THREADS, call, stream, wait_for
+from hsmctl.screens.state.background.background_threads import THREADS, call, stream, wait_for
 
 
 async def test_a_value_and_an_error_come_back() -> None:
@@ -88,7 +88,7 @@ def test_a_call_that_hangs_does_not_keep_the_process() -> None:
     program = """
 import asyncio, threading
 from hsmctl.base.time_limit import TimeLimit, apply_limit
-from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.background.background_threads import call
 async def main():
     try:
         with apply_limit(TimeLimit(overall=0.05)):

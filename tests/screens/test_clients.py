@@ -17,7 +17,7 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.client_check import UNCONFIGURED
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
-from hsmctl.screens.state.client_rows import (
+from hsmctl.screens.state.content.client_rows import (
     ClientRow,
     clients_verdict,
     clusters_assigned_to,

@@ -18,8 +18,8 @@ from textual.widgets import Input
 
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.command_palette import CommandProvider
-from hsmctl.screens.state.command import UiCommand, completions
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
+from hsmctl.screens.state.commands.command import UiCommand, completions
+from hsmctl.screens.state.commands.command_list import ALL_KEYS, CHECK, COMMON, COPY, DESCRIBE, NOUNS, SYNC
 from hsmctl.screens.views.cluster.screen import ClusterScreen
 from hsmctl.screens.views.fleet.screen import FleetScreen
 from hsmctl.screens.views.initialization.screen import InitializationScreen

@@ -16,7 +16,7 @@ from textual.widgets import Input
 from hsmctl.app import forms
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
 from hsmctl.connection import Connection
-from hsmctl.screens.state.completion import Completion, paths
+from hsmctl.screens.state.commands.completion import Completion, paths
 from hsmctl.screens.widgets import form_window as windows
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow

@@ -15,7 +15,7 @@ from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.screens.state.check_arguments import check_options
+from hsmctl.screens.state.commands.check_arguments import check_options
 
 PROD = Context(
     name="prod",

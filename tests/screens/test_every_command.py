@@ -19,7 +19,7 @@ from support.world import CLUSTER, HSMS, World, lab_context
 
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command_list import COMMON, NOUNS
+from hsmctl.screens.state.commands.command_list import COMMON, NOUNS
 from hsmctl.screens.views.backups import FORMS as BACKUP_FORMS
 from hsmctl.screens.views.cluster.screen import FORMS
 from hsmctl.screens.views.key.screen import KEYS

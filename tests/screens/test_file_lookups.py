@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from threading import Event
 
-from hsmctl.screens.state.file_lookups import FileLookups
+from hsmctl.screens.state.background.file_lookups import FileLookups
 
 
 def test_a_folder_that_hangs_is_asked_once_and_others_still_answer():

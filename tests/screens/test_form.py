@@ -16,7 +16,7 @@ from hsmctl.app import forms
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, command_arguments, command_line
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.screens.state.command import UiCommand
+from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.field_controls import Choice

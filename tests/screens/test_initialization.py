@@ -21,10 +21,10 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
 from hsmctl.screens.frame.plan_change import _show_result, confirm_and_apply, cover_and_run
-from hsmctl.screens.state.cluster_progress import ClusterProgress
-from hsmctl.screens.state.cluster_progress import Stage as ClusterStage
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.known_facts import KnownFacts
+from hsmctl.screens.state.facts.cluster_progress import ClusterProgress
+from hsmctl.screens.state.facts.cluster_progress import Stage as ClusterStage
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.known_facts import KnownFacts
 from hsmctl.screens.views.initialization.steps import count_line
 from hsmctl.state.rules.initialization import Initialization
 from hsmctl.status.rules.facts import Facts

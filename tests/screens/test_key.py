@@ -21,8 +21,8 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.time_limit import timed_out
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.content.key_rows import CliListing, key_rows, list_keys
+from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.views.key.details import key_lines
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport

@@ -10,8 +10,8 @@ from support.world import CLUSTER, NOW, World, aes, lab_context, three_hsms
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.loader import read
 from hsmctl.screens.forms.waiver import add_waivers, typed_waivers
-from hsmctl.screens.state.key_rows import key_rows, list_keys
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.content.key_rows import key_rows, list_keys
+from hsmctl.screens.state.facts.sync_check import SyncCheck
 
 TODAY = NOW.date()
 VALUES = {"reason": ["moves to B"], "until": [str(TODAY)], "KY-01": ["yes"], "KY-03": ["yes"], "scope": ["label"]}

@@ -13,7 +13,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.plan_result import result_lines
 from hsmctl.screens.widgets.result_window import ResultWindow
 

@@ -24,9 +24,9 @@ from hsmctl.change.rules.precondition import Precondition
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.registry import layout_for
-from hsmctl.screens.state.key_actions import why_unfit_for
-from hsmctl.screens.state.key_rows import NOT_COMPARED, KeyGroupRow
-from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.state.commands.key_actions import why_unfit_for
+from hsmctl.screens.state.content.key_rows import NOT_COMPARED, KeyGroupRow
+from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.plan_text import check_lines
 from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup

@@ -7,8 +7,8 @@ from support.sync.applications import context_with_passwords, hold_keys, owned_k
 from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.screens.state.key_rows import CliListing, key_rows, list_keys
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.content.key_rows import CliListing, key_rows, list_keys
+from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 

@@ -22,10 +22,10 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.screens.frame.session_app import AWS_EVERY
-from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.sync_check import CheckOptions
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.facts.sync_check import CheckOptions
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.io.pin_breaker import FileBreaker

@@ -9,8 +9,8 @@ from support.screens.stage import opened
 from support.world import CLUSTER, World
 
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.command import Offer, UiCommand
-from hsmctl.screens.state.menu_search import begins_an_entry, matching_offers
+from hsmctl.screens.state.commands.command import Offer, UiCommand
+from hsmctl.screens.state.commands.menu_search import begins_an_entry, matching_offers
 
 OFFERS = (
     Offer(UiCommand("drill", "restore it in a temporary cluster", label="test a restore"), ("T",), ""),

@@ -20,9 +20,9 @@ from hsmctl.lab_client.values import LabFault
 from hsmctl.password.passwords import Passwords
 from hsmctl.screens.client_shell import ssh_command
 from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.state.background_threads import start, wait_for
-from hsmctl.screens.state.command_list import ADD
-from hsmctl.screens.state.problem_screens import screen_of
+from hsmctl.screens.state.background.background_threads import start, wait_for
+from hsmctl.screens.state.commands.command_list import ADD
+from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.plot import bar_line, values_by_column

@@ -14,7 +14,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Unreachable, UsageError
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.password.passwords import Passwords
-from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, TypedSettings
+from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, TypedSettings
 
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
 

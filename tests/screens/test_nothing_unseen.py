@@ -13,7 +13,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_action, open_fix
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.command_list import COMMON
+from hsmctl.screens.state.commands.command_list import COMMON
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.sync.holds import ClusterHolds
 

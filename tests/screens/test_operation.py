@@ -21,7 +21,7 @@ from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.screens.state.running_change import RunningChange, with_event
+from hsmctl.screens.state.facts.running_change import RunningChange, with_event
 from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 

@@ -9,7 +9,7 @@ from support.screens.stage import Stage, opened
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.screens.state.background_threads import call
+from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.widgets import password_window
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.result_window import ResultWindow

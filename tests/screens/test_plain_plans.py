@@ -18,7 +18,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
 from hsmctl.initialization.rules.up_steps import UpAction
 from hsmctl.screens.forms.advised_settings import set_advised, settings_form
-from hsmctl.screens.state.step_counter import numbered_rows
+from hsmctl.screens.state.facts.step_counter import numbered_rows
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 CREATE = Step(action=ClusterAction.CREATE_CLUSTER, says="create it")

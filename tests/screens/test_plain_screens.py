@@ -16,9 +16,9 @@ from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import with_picks
 from hsmctl.screens.frame.problem_panel import whole_clauses
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.action_groups import ROW_COMMANDS_BY_SCREEN
-from hsmctl.screens.state.command import ArgumentKind
-from hsmctl.screens.state.running_change import change_from_journal
+from hsmctl.screens.state.commands.action_groups import ROW_COMMANDS_BY_SCREEN
+from hsmctl.screens.state.commands.command import ArgumentKind
+from hsmctl.screens.state.facts.running_change import change_from_journal
 
 
 async def test_clusters_has_the_panels_of_the_overview_and_z_enlarges_each():

@@ -16,8 +16,8 @@ from hsmctl.change.rules.plan import Effect, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
-from hsmctl.screens.state.step_counter import numbered_rows, position_text
-from hsmctl.screens.state.typed_settings import CA_FILE, HOSTS, shell_line
+from hsmctl.screens.state.facts.step_counter import numbered_rows, position_text
+from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, shell_line
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
 

@@ -16,8 +16,8 @@ from hsmctl.base.errors import PinRefused
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.screens.state.plan_offer import PlanOffer
-from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.state.commands.plan_offer import PlanOffer
+from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import cost_lines
 from hsmctl.sync.holds import ClusterHolds

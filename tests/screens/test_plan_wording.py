@@ -15,7 +15,7 @@ from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
-from hsmctl.screens.state.plan_wording import PlanWording
+from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.plan_text import step_lines
 
 WORDING = PlanWording(CLUSTER, "orders")

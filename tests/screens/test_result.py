@@ -21,8 +21,8 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.key.commands.data_key import DataKeyFiles
 from hsmctl.key.commands.file_output import KeyWritten
 from hsmctl.screens.frame.command_form import show_answer
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.widgets.answer_text import answer_lines
 from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.operation_strip import strip_lines

@@ -11,7 +11,7 @@ from support.screens.stage import opened, staged
 from support.world import CLUSTER, World, aes, three_hsms
 
 from hsmctl.screens.frame.base_screen import BaseScreen
-from hsmctl.screens.state.command_list import NOUNS
+from hsmctl.screens.state.commands.command_list import NOUNS
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.fix import FixAction, open_fix
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.state.remember import store
 from hsmctl.status.rules.own_check import with_cluster
 from hsmctl.status.rules.problem import StatusSeverity

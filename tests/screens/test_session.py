@@ -17,8 +17,8 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.change.rules.plan import Step
 from hsmctl.screens.frame.custom_keys import validate_keys
 from hsmctl.screens.frame.session_app import AWS_EVERY, LAB_EVERY
-from hsmctl.screens.state.preferences import SLOWEST, Preferences, PreferencesFile
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.settings.preferences import SLOWEST, Preferences, PreferencesFile
 from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.theme import validate_theme as checked_theme

@@ -15,8 +15,8 @@ from hsmctl.base.errors import TimedOut, UsageError
 from hsmctl.base.settings import Context, Settings
 from hsmctl.base.settings.loader import read
 from hsmctl.connection import Connection
-from hsmctl.screens.state.context_completion import complete_context, is_incomplete
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.settings.context_completion import complete_context, is_incomplete
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.password_window import password_asker
 

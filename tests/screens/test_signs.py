@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.screens.state import signs
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.signs import NO_FINDING, everything, hsm_subject, key_subject, sign_of
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.verdicts import signs
+from hsmctl.screens.state.verdicts.signs import NO_FINDING, everything, hsm_subject, key_subject, sign_of
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,

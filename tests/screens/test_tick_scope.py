@@ -9,10 +9,10 @@ from support.world import CLUSTER, aes
 from support.world_faults import FAULTS, KEY
 
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.screens.state.check_arguments import check_options
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.key_rows import key_rows, list_keys, read_reports
+from hsmctl.screens.state.commands.check_arguments import check_options
+from hsmctl.screens.state.content.key_rows import key_rows, list_keys, read_reports
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 
 
 @pytest.fixture

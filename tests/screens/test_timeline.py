@@ -15,7 +15,7 @@ from textual.geometry import Size
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
-from hsmctl.screens.state.events import event_mark, event_title, read_events
+from hsmctl.screens.state.content.events import event_mark, event_title, read_events
 from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions

@@ -18,9 +18,9 @@ from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
 from hsmctl.screens import named_screen
 from hsmctl.screens.frame.base_screen import token_values
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.token_reader import TokenReader
-from hsmctl.screens.state.token_steps import token_steps
+from hsmctl.screens.state.content.token_reader import TokenReader
+from hsmctl.screens.state.content.token_steps import token_steps
+from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey

@@ -23,9 +23,9 @@ from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.registry import layout_for
 from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.screens.frame.registry import commands_by_screen
-from hsmctl.screens.state.plan_wording import PlanWording
-from hsmctl.screens.state.setting_advice import offered_settings
-from hsmctl.screens.state.window_wording import WindowWording
+from hsmctl.screens.state.words.plan_wording import PlanWording
+from hsmctl.screens.state.words.setting_advice import offered_settings
+from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.plan_text import plan_lines
 
 FORM_PATHS = sorted({command.form for _, command in commands_by_screen() if command.form})

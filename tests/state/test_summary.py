@@ -16,7 +16,7 @@ from hsmctl.change.rules.operation import OperationState, operations
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.summary import summarize
 from hsmctl.cluster.rules.past_drills import past_drills
-from hsmctl.screens.state.journal_page import read_page
+from hsmctl.screens.state.content.journal_page import read_page
 from hsmctl.state.io.journal_file import FileJournal, to_json_value
 from hsmctl.state.rules.chain import Chain, SharedEntry, digest, entry_key
 from hsmctl.state.rules.summary_file import pack_summary, unpack_summary

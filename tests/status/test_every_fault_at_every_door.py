@@ -17,8 +17,8 @@ from support.world_faults import FAULTS, SICK, FaultyWorld, healthy
 
 from hsmctl.base.marks import Mark
 from hsmctl.lab.faults.fault import KINDS
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.status.rules.problem import StatusTopic
 
 DOORS = (("status",), ("status", "--host"), ("sync", "check"), ("user", "list"), ("client", "check"))

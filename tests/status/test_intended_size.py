@@ -16,7 +16,7 @@ from support.world import CLUSTER, World
 
 from hsmctl.aws.cluster import BackupState, HsmState
 from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session.context_session import ContextSession
 
 
 @pytest.fixture

@@ -18,9 +18,9 @@ from support.world_faults import FAULTS, KEY, SICK
 from hsmctl.base.settings.entries import CliMode
 from hsmctl.cli.output import VERDICTS
 from hsmctl.lab.faults.fault import KINDS
-from hsmctl.screens.state.check_arguments import check_options
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.commands.check_arguments import check_options
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.commands.sync import check_sync, noun
 

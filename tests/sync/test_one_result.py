@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Denied
 from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.screens.state.events import event_mark, read_events
+from hsmctl.screens.state.content.events import event_mark, read_events
 from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.sync.rules.watch import Watch

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.running_change import RunningChange
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 

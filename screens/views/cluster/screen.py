@@ -18,16 +18,26 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
-from hsmctl.screens.state.cluster_problems import hsm_problem, problems_of, worst_hsms_first
-from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict, problem_verdict, problem_word
-from hsmctl.screens.state.command import UiCommand, form_command, needs_initialization, report_command
-from hsmctl.screens.state.command_list import ADD, DESCRIBE, FILTER, FIX, INITIALIZATION, OPEN, REMOVE, REPAIRS, REPLACE
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.problem_screens import screen_of
-from hsmctl.screens.state.shared_forms import RESET_LOGIN
-from hsmctl.screens.state.short_names import state_word, zone_names
+from hsmctl.screens.state.commands.command import UiCommand, form_command, needs_initialization, report_command
+from hsmctl.screens.state.commands.command_list import (
+    ADD,
+    DESCRIBE,
+    FILTER,
+    FIX,
+    INITIALIZATION,
+    OPEN,
+    REMOVE,
+    REPAIRS,
+    REPLACE,
+)
+from hsmctl.screens.state.commands.shared_forms import RESET_LOGIN
+from hsmctl.screens.state.content.hsm_figures import HsmFigures, figures_by_zone
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_problems import hsm_problem, problems_of, worst_hsms_first
+from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict, problem_verdict, problem_word
+from hsmctl.screens.state.verdicts.problem_screens import screen_of
+from hsmctl.screens.state.words.short_names import state_word, zone_names
 from hsmctl.screens.views.cluster.details import certificate_lines, change_lines
 from hsmctl.screens.views.hsm.details import count_text, hsm_description
 from hsmctl.screens.widgets.banner import verdict_lines

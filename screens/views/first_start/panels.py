@@ -31,7 +31,7 @@ from hsmctl.base.settings import Context, Flags
 from hsmctl.base.settings.editor import check_context_name, context_name_for
 from hsmctl.base.settings.loader import LAB, load
 from hsmctl.base.text_format import list_names, pluralize, printable
-from hsmctl.screens.state.background_threads import call, stream
+from hsmctl.screens.state.background.background_threads import call, stream
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import MOST_CHOICES, Check, Choice, FieldChoice

@@ -26,7 +26,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
-from hsmctl.screens.state.background_threads import start, wait_for
+from hsmctl.screens.state.background.background_threads import start, wait_for
 from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
 from hsmctl.screens.widgets.column import wrap_text
 from hsmctl.screens.widgets.detail import Detail

@@ -12,10 +12,10 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import error_hint
-from hsmctl.screens.state.last_known import LastKnown
-from hsmctl.screens.state.shell_commands import for_shell
+from hsmctl.screens.state.facts.last_known import LastKnown
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.hints import error_hint
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 

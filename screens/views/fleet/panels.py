@@ -17,11 +17,11 @@ from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize, shorten
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_problems import hsm_marks
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.column import merge_spans, share_room, wrap_spans
 from hsmctl.screens.widgets.detail import in_columns
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign

@@ -23,8 +23,8 @@ from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
-from hsmctl.screens.state.command import UiCommand, needs_initialization
-from hsmctl.screens.state.command_list import (
+from hsmctl.screens.state.commands.command import UiCommand, needs_initialization
+from hsmctl.screens.state.commands.command_list import (
     CHECK,
     CREATE,
     DESCRIBE,
@@ -37,12 +37,12 @@ from hsmctl.screens.state.command_list import (
     OPEN,
     REFRESH,
 )
-from hsmctl.screens.state.context_session import ShownToken
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.last_known import read_last_known
-from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.shell_commands import for_shell
-from hsmctl.screens.state.stopped_lab import LAB_STOPPED
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.last_known import read_last_known
+from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED
+from hsmctl.screens.state.session.context_session import ShownToken
+from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.views.fleet import empty as fleet_empty
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import Detail, fact_lines
@@ -52,7 +52,7 @@ from hsmctl.screens.widgets.table import Table
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
-    from hsmctl.screens.state.last_known import LastKnown
+    from hsmctl.screens.state.facts.last_known import LastKnown
     from hsmctl.screens.views.fleet.selected import SelectedCluster
     from hsmctl.status.rules.problem import Problem
 
@@ -237,7 +237,7 @@ class FleetScreen(OverallScreen):
         stopped lab is not shown as such an error: it gets its own banner, above the clusters that the previous run
         saved. Tokens that are CloudHSM clusters are not listed as tokens.
         """
-        from hsmctl.screens.state.cluster_verdict import STOPPED
+        from hsmctl.screens.state.verdicts.cluster_verdict import STOPPED
         from hsmctl.screens.views.fleet.panels import FleetPanels
         from hsmctl.screens.views.fleet.table import fleet_columns, fleet_verdict, worst_first
 

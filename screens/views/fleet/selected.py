@@ -11,8 +11,8 @@ from datetime import datetime
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hsm_figures import figures_by_zone
+from hsmctl.screens.state.content.hsm_figures import figures_by_zone
+from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.views.overview.panels import (
     NOT_READ,
     ClientSummary,

@@ -12,22 +12,22 @@ from typing import cast
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import list_names, pluralize
-from hsmctl.screens.state.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
-from hsmctl.screens.state.cluster_verdict import VerdictText, earlier_check_verdict, problem_word, verdict_of
-from hsmctl.screens.state.context_session import ShownToken
-from hsmctl.screens.state.fleet_state import FleetState, KnownProblems
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.problem_screens import is_subject_of
-from hsmctl.screens.state.session_group import SessionGroup
-from hsmctl.screens.state.short_names import cluster_name, region_word, state_word
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.session.context_session import ShownToken
+from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.verdicts.cluster_problems import causes_of, check_mark, cluster_mark, problems_of
+from hsmctl.screens.state.verdicts.cluster_verdict import VerdictText, earlier_check_verdict, problem_word, verdict_of
+from hsmctl.screens.state.verdicts.problem_screens import is_subject_of
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
     everything,
     sign_of,
     tab_subject,
     topic_subject,
 )
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.words.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import result_age, result_cell, token_status
 from hsmctl.screens.widgets.column import TableColumn

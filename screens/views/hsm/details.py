@@ -14,13 +14,13 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, and_more, clock_time
 from hsmctl.screens.frame.fix import fix_title
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_problems import problems_of_hsm
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hsm_figures import HsmFigures
-from hsmctl.screens.state.hsm_series import HsmHistory, HsmSeries
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import Reachability
+from hsmctl.screens.state.content.hsm_figures import HsmFigures
+from hsmctl.screens.state.content.hsm_series import HsmHistory, HsmSeries
+from hsmctl.screens.state.content.reachability import Reachability
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.verdicts.cluster_problems import problems_of_hsm
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import finding_lines, hsm_facts, next_step_text, section

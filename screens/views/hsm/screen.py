@@ -27,19 +27,19 @@ from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.connection import Connection
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description, ScreenLocation
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_problems import hsm_marks, problems_of, problems_of_hsm
-from hsmctl.screens.state.cluster_verdict import cluster_verdict, problem_word
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CHECK, FIX, HSM, REMOVE, REPLACE, SESSIONS, SINCE
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.hsm_figures import HsmFigures, figures_by_zone
-from hsmctl.screens.state.hsm_series import USUAL_SPAN, HsmHistory, read_history
-from hsmctl.screens.state.reachability import Reachability
-from hsmctl.screens.state.read_network import read_paths
-from hsmctl.screens.state.short_names import state_word
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import CHECK, FIX, HSM, REMOVE, REPLACE, SESSIONS, SINCE
+from hsmctl.screens.state.content.hsm_figures import HsmFigures, figures_by_zone
+from hsmctl.screens.state.content.hsm_series import USUAL_SPAN, HsmHistory, read_history
+from hsmctl.screens.state.content.reachability import Reachability
+from hsmctl.screens.state.content.read_network import read_paths
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_of, problems_of_hsm
+from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict, problem_word
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.short_names import state_word
 from hsmctl.screens.views.hsm.details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
 from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow, event_details, parse_time
 from hsmctl.screens.widgets.banner import verdict_lines

@@ -14,12 +14,12 @@ from textual.message import Message
 from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.base.settings.loader import config_path
 from hsmctl.connection import Connection
-from hsmctl.screens.state.context_completion import complete_context, completion_form
+from hsmctl.screens.state.settings.context_completion import complete_context, completion_form
 from hsmctl.screens.widgets.form_window import FormWindow
 
 if TYPE_CHECKING:
     from hsmctl.screens.frame.data_screen import DataScreen
-    from hsmctl.screens.state.other_contexts import OtherContexts
+    from hsmctl.screens.state.session.other_contexts import OtherContexts
 
 
 class ContextCompleted(Message):

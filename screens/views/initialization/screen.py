@@ -30,17 +30,17 @@ from hsmctl.screens.frame.command_runner import HandedOver
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.plan_change import confirm_and_resume
 from hsmctl.screens.frame.unavailable_command import why_unavailable
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage, read_progress
-from hsmctl.screens.state.command import UiCommand, form_command
-from hsmctl.screens.state.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
-from hsmctl.screens.state.context_completion import is_incomplete
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import FleetState
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.running_change import RunningChange
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand, form_command
+from hsmctl.screens.state.commands.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
+from hsmctl.screens.state.facts.cluster_progress import ClusterProgress, Stage, read_progress
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.settings.context_completion import is_incomplete
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.views.initialization.context_form import ask_for_context
 from hsmctl.screens.views.initialization.steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
 from hsmctl.screens.widgets.banner import verdict_lines

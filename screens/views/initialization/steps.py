@@ -18,8 +18,8 @@ from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
 from hsmctl.initialization.initialization import SIGNED
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.cluster_progress import ClusterProgress, Stage
+from hsmctl.screens.state.facts.cluster_progress import ClusterProgress, Stage
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign

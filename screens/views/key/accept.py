@@ -10,8 +10,8 @@ from collections.abc import Callable
 from hsmctl.app.form_fields import FieldValues, FormAnswer
 from hsmctl.screens.forms.waiver import add_waivers, typed_waivers, waiver_form
 from hsmctl.screens.frame.data_screen import DataScreen
-from hsmctl.screens.state.key_rows import KeyGroupRow
-from hsmctl.screens.state.short_names import cluster_name
+from hsmctl.screens.state.content.key_rows import KeyGroupRow
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.token.rules.replica import Replica
 

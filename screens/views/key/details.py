@@ -10,8 +10,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.key.rules.lint_rules import Violation
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.key_rows import KeyGroupRow
+from hsmctl.screens.state.content.key_rows import KeyGroupRow
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign

@@ -42,13 +42,12 @@ from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
-from hsmctl.screens.state.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.key_actions import NEEDED_USES, why_unfit_for
-from hsmctl.screens.state.key_rows import (
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
+from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
+from hsmctl.screens.state.commands.key_actions import NEEDED_USES, why_unfit_for
+from hsmctl.screens.state.commands.shared_forms import MECHANISMS, TEST_TOKEN
+from hsmctl.screens.state.content.key_rows import (
     CliListing,
     KeyGroupRow,
     KeyRows,
@@ -59,12 +58,13 @@ from hsmctl.screens.state.key_rows import (
     read_reports,
     rows_so_far,
 )
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.shared_forms import MECHANISMS, TEST_TOKEN
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.facts.sync_check import CheckOptions
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
 )
-from hsmctl.screens.state.sync_check import CheckOptions
 from hsmctl.screens.views.key.details import key_lines, lint_fix
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, align_left_and_right

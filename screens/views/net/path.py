@@ -17,9 +17,9 @@ from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.rules.acl import denying_rule
 from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
 from hsmctl.net.rules.probe_verdict import Agreement
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import PathsOfClient, Reachability
+from hsmctl.screens.state.content.reachability import PathsOfClient, Reachability
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import fit_spans, share_room, wrap_text
 from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign

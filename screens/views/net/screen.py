@@ -36,23 +36,23 @@ from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_action
-from hsmctl.screens.state.background_threads import stream
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.reachability import Answers, PathsOfClient, Reachability, failed_paths
-from hsmctl.screens.state.read_network import parse_typed_client, read_paths
-from hsmctl.screens.state.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.background.background_threads import stream
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
+from hsmctl.screens.state.commands.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
+from hsmctl.screens.state.content.reachability import Answers, PathsOfClient, Reachability, failed_paths
+from hsmctl.screens.state.content.read_network import parse_typed_client, read_paths
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.signs import (
     client_subject,
     deciding_problem,
     hsm_health_subject,
     hsm_subject,
     sign_of,
 )
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.views.net.links import link_lines
 from hsmctl.screens.views.net.path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines

@@ -13,14 +13,14 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.past_drills import PastDrill
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.mark_rank import rank
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
     client_subject,
     sign_of,
 )
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.plot import gauge

@@ -26,11 +26,9 @@ from hsmctl.base.evidence import Ok
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.cluster_problems import causes_of
-from hsmctl.screens.state.cluster_verdict import area_marks, cluster_verdict
-from hsmctl.screens.state.command import UiCommand, needs_initialization
-from hsmctl.screens.state.command_list import (
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand, needs_initialization
+from hsmctl.screens.state.commands.command_list import (
     ADD,
     CHECK,
     EVIDENCE,
@@ -42,10 +40,12 @@ from hsmctl.screens.state.command_list import (
     REPAIRS,
     REPLACE,
 )
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.hsm_figures import figures_by_zone
-from hsmctl.screens.state.mark_rank import is_problem
-from hsmctl.screens.state.stopped_lab import LAB_STOPPED
+from hsmctl.screens.state.content.hsm_figures import figures_by_zone
+from hsmctl.screens.state.facts.mark_rank import is_problem
+from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_problems import causes_of
+from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.views.hsm.details import hsm_description
 from hsmctl.screens.views.overview.panels import (
     NOT_READ,

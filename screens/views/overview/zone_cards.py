@@ -19,8 +19,8 @@ from textual.message import Message
 
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.hsm_figures import HsmFigures
+from hsmctl.screens.state.content.hsm_figures import HsmFigures
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign

@@ -17,9 +17,9 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, user_names
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.mark_rank import is_problem, rank
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import is_problem, rank
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
     hsm_subject,
     sign_of,

@@ -19,16 +19,16 @@ from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, shorten
-from hsmctl.screens.state.check_summary import AgreeingKeys, CheckSummary
-from hsmctl.screens.state.cluster_problems import replica_mark
-from hsmctl.screens.state.fleet_state import KnownProblems
-from hsmctl.screens.state.mark_rank import is_problem, rank
-from hsmctl.screens.state.short_names import zone_names
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.facts.check_summary import AgreeingKeys, CheckSummary
+from hsmctl.screens.state.facts.fleet_state import KnownProblems
+from hsmctl.screens.state.facts.mark_rank import is_problem, rank
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.verdicts.cluster_problems import replica_mark
+from hsmctl.screens.state.verdicts.signs import (
     hsm_subject,
     sign_of,
 )
-from hsmctl.screens.state.sync_check import SyncCheck
+from hsmctl.screens.state.words.short_names import zone_names
 from hsmctl.screens.widgets.check_verdict import key_count, replica_tiles
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign

@@ -38,19 +38,19 @@ from hsmctl.base.text_format import age, join_first_names, pluralize
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.check_summary import AgreeingKeys
-from hsmctl.screens.state.cluster_verdict import earlier_check_verdict, problem_verdict
-from hsmctl.screens.state.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
-from hsmctl.screens.state.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
-from hsmctl.screens.state.context_session import ContextSession, ShownToken
-from hsmctl.screens.state.hints import error_text
-from hsmctl.screens.state.shared_forms import COMPARE
-from hsmctl.screens.state.signs import (
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
+from hsmctl.screens.state.commands.command_list import ALL_KEYS, CHECK, EVIDENCE, FILTER, FIX, HOLD, OPEN, RELEASE
+from hsmctl.screens.state.commands.shared_forms import COMPARE
+from hsmctl.screens.state.content.token_steps import token_steps
+from hsmctl.screens.state.facts.check_summary import AgreeingKeys
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.verdicts.cluster_verdict import earlier_check_verdict, problem_verdict
+from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
 )
-from hsmctl.screens.state.sync_check import SyncCheck
-from hsmctl.screens.state.token_steps import token_steps
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.views.sync import coverage as sync_coverage
 from hsmctl.screens.views.sync import evidence as sync_evidence
 from hsmctl.screens.views.sync import matrix as sync_matrix

@@ -16,8 +16,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.status.rules.event_groups import EventGroup

@@ -28,13 +28,13 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.time_options import in_utc
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.own_data import OwnData
-from hsmctl.screens.state.background_threads import call
-from hsmctl.screens.state.capitals import capital
-from hsmctl.screens.state.command import UiCommand
-from hsmctl.screens.state.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.events import SOURCES, event_mark, event_title, read_events
-from hsmctl.screens.state.hints import error_text
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
+from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines

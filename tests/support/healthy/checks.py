@@ -14,8 +14,8 @@ from support.healthy.shapes import Shape
 from support.world import CLUSTER
 
 import hsmctl
-from hsmctl.screens.state.cluster_verdict import cluster_verdict
-from hsmctl.screens.state.context_session import ContextSession
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 
 IN_THE_TREE = sorted(
     {path for path, verb, _ in EVERY for option in verb.params if "nagios" in (getattr(option, "help", "") or "")}

@@ -10,7 +10,7 @@ from support.model.monitors import read_status, shown_in
 from support.model.true_cluster import ITEM_NAME
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.screens.state.sync_check import CheckOptions
+from hsmctl.screens.state.facts.sync_check import CheckOptions
 
 
 def check(scene):

@@ -22,8 +22,8 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.base.state_url import StateUrl
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.token.io.pin_breaker import FileBreaker
 
 KILLED = 137

@@ -16,8 +16,8 @@ from support.routine.world import UNTOUCHED_KEY, RoutineWorld
 from support.world import CLUSTER, HSMS
 
 from hsmctl.base.errors import ExitCode
-from hsmctl.screens.state.context_session import ContextSession
-from hsmctl.screens.state.session_group import SessionGroup
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.session_group import SessionGroup
 
 EXPORTER = "metrics write hsmctl.prom --sync-every 5m --require-keys"
 """The line of `metrics unit`. The alert rules fire on the levels that it writes."""

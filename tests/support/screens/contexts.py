@@ -11,7 +11,7 @@ from hsmctl.base.settings import Settings
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.connection import Connection
-from hsmctl.screens.state.other_contexts import OtherContexts
+from hsmctl.screens.state.session.other_contexts import OtherContexts
 
 
 def configured(folder: Path, *connections: Connection) -> OtherContexts:

@@ -18,7 +18,7 @@ from textual.app import App
 from textual.message_pump import MessagePump, active_app
 from textual.pilot import Pilot
 
-from hsmctl.screens.state.background_threads import Pool
+from hsmctl.screens.state.background.background_threads import Pool
 
 _LONGEST = 2.0
 """Seconds after which the pilot goes on although the app is busy."""

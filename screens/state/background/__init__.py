@@ -1,0 +1,1 @@
+"""Keeps blocking work off the event loop."""

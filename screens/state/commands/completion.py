@@ -1,0 +1,73 @@
+"""Tab completion for the `:` line and for form fields.
+
+`Completion` cycles through the matches as tab is pressed repeatedly. `paths` supplies the matches for file names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import islice
+from pathlib import Path
+
+from hsmctl.base.home_paths import expand_home
+from hsmctl.screens.state.background.file_lookups import FILES
+
+MAX_FOLDER_ENTRIES = 500
+"""The largest number of entries that are read from one folder."""
+
+
+class Completion:
+    """Completes a text; completing again gives the next match."""
+
+    def __init__(self, complete: Callable[[str], Sequence[str]]) -> None:
+        """`complete` returns the matches for a partly typed text, best first."""
+        self._complete = complete
+        self._offered: tuple[str, ...] = ()
+
+    def offer(self, text: str) -> Sequence[str]:
+        """Return the matches for the text; after a completion, all matches of the text typed before it."""
+        if text not in self._offered:
+            self._offered = ()
+            return self._complete(text)
+        return self._offered
+
+    def begin(self, text: str) -> None:
+        """Make tab cycle through the matches for `text`, even if the field already holds one of them."""
+        self._offered = tuple(self._complete(text))
+
+    def next(self, text: str) -> str | None:
+        """Return the best match, or the next one after a completion; None if there is no other."""
+        if text not in self._offered:
+            self._offered = tuple(self._complete(text))
+        if not self._offered or self._offered == (text,):
+            return None
+        if text not in self._offered:
+            return self._offered[0]
+        following = self._offered.index(text) + 1
+        return self._offered[following % len(self._offered)]
+
+
+def paths(typed: str) -> Sequence[str]:
+    """Return files and folders that begin with this text. Folders end with a slash; hidden files need a leading dot.
+
+    The result is empty if the folder does not answer in time, as a hung network folder would.
+    """
+    return FILES.ask(typed, _list_matching_paths, unknown=())
+
+
+def _list_matching_paths(typed: str) -> Sequence[str]:
+    folder, slash, name_prefix = typed.rpartition("/")
+    folder_path = Path()
+    if slash:
+        folder_path = expand_home(folder + slash)
+    try:
+        entries = [(entry.name, entry.is_dir()) for entry in islice(folder_path.iterdir(), MAX_FOLDER_ENTRIES)]
+    except OSError:
+        return ()
+    matches = []
+    for name, is_folder in sorted(entries):
+        is_hidden = name.startswith(".") and not name_prefix.startswith(".")
+        if name.startswith(name_prefix) and not is_hidden:
+            ending = "/" if is_folder else ""
+            matches.append(f"{folder}{slash}{name}{ending}")
+    return tuple(matches)

@@ -1,0 +1,136 @@
+"""Reads and words a cluster's events for the Events screen and the lists of recent events.
+
+It takes the timeline from CloudTrail, the HSM audit log and hsmctl's journal, and adds what only hsmctl has recorded:
+past sync checks and the labels of generated keys. Entries that belong to one action are merged into one event, which
+keeps them as its `parts`. For example, an operation of hsmctl and the AWS calls that it made are one action.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime
+from itertools import groupby
+from typing import Any
+
+from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.pem import from_hex
+from hsmctl.base.text_format import clock_time
+from hsmctl.change.rules.operation import operations
+from hsmctl.connection import Connection
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.status.rules.event_actions import KEY_GENERATED, join_into_actions, with_parts
+from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
+from hsmctl.status.timeline import Timelines
+from hsmctl.token.rules.key import text
+
+SOURCES = {
+    EventSource.NETWORK: "CloudTrail",
+    EventSource.CLOUDTRAIL: "CloudTrail",
+    EventSource.AUDIT: "audit log",
+    EventSource.JOURNAL: "hsmctl",
+}
+"""The name that the screens show for each source of events."""
+_CHECK = "sync check"
+_UNMET_CHECK = "sync check not passed"
+
+
+def read_events(connection: Connection, cluster_id: str, since: datetime, until: datetime, seconds: float) -> Timeline:
+    """Read the events of a period, one for each action. This blocks, so call it on a thread.
+
+    If hsmctl's own records cannot be read, the timeline is returned without them, and with the error in `looked`, its
+    list of the sources that were asked. Raises HsmctlError if the cluster cannot be read.
+
+    Args:
+        seconds: The time limit for reading from AWS.
+    """
+    timeline = connection.use(Timelines).collect(cluster_id, since, until, seconds)
+    try:
+        local_events = [*_check_events(connection.history.checks(cluster_id, since), cluster_id)]
+        records = list(connection.journal.records(since))
+        local_events += _key_generation_events(records, cluster_id)
+    except HsmctlError as error:
+        return replace(
+            timeline, looked=(*timeline.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
+        )
+    events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
+    in_order = sorted(events, key=lambda event: event.at)
+    return replace(timeline, happenings=tuple(join_into_actions(in_order, operations(records), since)))
+
+
+def event_title(event: TimelineEvent) -> str:
+    """Return the capitalized text of an event. A failed event is never worded as done."""
+    return capital(event.title or event.says)
+
+
+def event_mark(event: TimelineEvent) -> Mark | None:
+    """Return the symbol of a failure, an alarm or a passed check; None for all other events.
+
+    A failed login (`CN_LOGIN` in the HSM audit log) does not count as a failure here.
+    """
+    if event.failed and event.what != "CN_LOGIN":
+        return Mark.BAD
+    if event.weight is Importance.ALARM:
+        return Mark.ATTENTION
+    if event.what == _CHECK:
+        return Mark.REPORTED
+    return None
+
+
+def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
+    """Yield one event for each series of consecutive checks with the same outcome, at the time of the first.
+
+    The event of a series has its checks as parts, their number in its title, and the last check's reason for failing.
+    """
+    events = (_check_event(check, cluster_id) for check in sorted(checks, key=lambda check: check.at))
+    for _, same_result in groupby(events, key=lambda event: event.says):
+        first, *later = same_result
+        if later:
+            title = f"{first.says} ({len(later) + 1:,} times, last at {clock_time(first.at, later[-1].at)})"
+            yield with_parts(replace(first, title=title, failed=later[-1].failed), (first, *later))
+        else:
+            yield first
+
+
+def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
+    """Return the event of one stored sync check. One that has only missed its own requirements is no alarm."""
+    differs = check.exit == ExitCode.NO
+    if check.passed:
+        outcome = "passed"
+    elif differs:
+        outcome = "failed"
+    else:
+        outcome = "was incomplete"
+    return TimelineEvent(
+        at=check.at,
+        source=EventSource.JOURNAL,
+        what=_CHECK if check.passed or check.is_alarm else _UNMET_CHECK,
+        says=f"{_CHECK} {outcome}",
+        who="",
+        on=(cluster_id,),
+        weight=Importance.ALARM if check.is_alarm else Importance.CHANGE,
+        failed=check.says if differs and check.is_alarm else "",
+    )
+
+
+def _key_generation_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Iterator[TimelineEvent]:
+    """Yield the keys generated from this machine; the audit log has no labels.
+
+    In the journal, a record of the kind `key-generate` names the cluster. The `KEY_GENERATED` records after it belong
+    to that cluster, and have the time (`at`), the label in hex, and the user who ran hsmctl.
+    """
+    is_for_cluster = False
+    for record in records:
+        if record.get("kind") == "key-generate":
+            is_for_cluster = record.get("cluster_id") == cluster_id
+        elif record.get("kind") == KEY_GENERATED and is_for_cluster and record.get("at"):
+            yield TimelineEvent(
+                at=datetime.fromisoformat(str(record["at"])),
+                source=EventSource.JOURNAL,
+                what=KEY_GENERATED,
+                says=f"key {text(from_hex(str(record.get('label'))) or b'without a label')} generated",
+                who=str(record.get("sudo_user") or record.get("os_user") or ""),
+                on=(cluster_id,),
+            )

@@ -1,0 +1,104 @@
+"""Computes the few words and numbers that a tile or table row shows for each HSM of a cluster.
+
+The input is the UI's snapshot, a `FleetState`. The numbers of keys and users are CloudWatch's, taken from the status or
+from the last sync check, whichever is newer; the sessions come from the status.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.evidence import Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import pluralize
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_of, problems_of_hsm
+from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.token.rules.hsm_limits import limits
+
+
+class HsmFigures(NamedTuple):
+    """What a tile shows; a count is None where CloudWatch has no value."""
+
+    hsm_id: str
+    mark: Mark
+    state: str
+    """The HSM's problem in a few words, or else its state at AWS."""
+    keys: int | None
+    users: int | None
+    sessions: int | None
+    behind: bool
+    """Whether the HSM has a problem and fewer keys than another HSM of the cluster."""
+
+    @property
+    def is_troubled(self) -> bool:
+        """Whether something is or may be wrong with the HSM."""
+        return rank(self.mark) < rank(Mark.PENDING)
+
+
+def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
+    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list.
+
+    An HSM that is not active shows its state at AWS. An active one shows its worst problem, or else the clients that
+    cannot reach it, or else `unknown` if it could not be checked. It counts as behind in keys only if it also has a
+    problem.
+    """
+    status = fleet.statuses.get(cluster.cluster_id)
+    report = fleet.check(cluster).coverage
+    facts = status.facts if status else None
+    checked_at = fleet.check(cluster).at
+    # Both sources have a `coverage` report with the counts. Take the status's unless the check is newer.
+    if facts and isinstance(facts.coverage, Ok) and not (report and checked_at and checked_at > facts.at):
+        report = facts.coverage.value
+    # CloudWatch's values by metric, then by HSM id.
+    counts = report.evidence.counts if report else {}
+    key_counts = counts.get(KEY_METRIC, {})
+    free_user_slots = counts.get(USER_METRIC, {})
+    sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
+    marks = hsm_marks(cluster, fleet)
+    problems = problems_of(cluster, fleet)
+
+    def figures(hsm: Hsm) -> HsmFigures:
+        hsm_id = hsm.hsm_id
+        own_problems = problems_of_hsm(cluster, hsm_id, fleet)
+        if hsm_id in key_counts and own_problems:
+            keys_behind = max(key_counts.values()) - key_counts[hsm_id]
+        else:
+            keys_behind = 0
+        state = hsm.state.replace("_in_progress", "…").replace("_", " ")
+        mark = marks[hsm_id]
+        blocked_paths = [problem for problem in problems if hsm_id in problem.path.cut_off_hsms]
+        if hsm.state is HsmState.ACTIVE and own_problems:
+            state = _problem_state(own_problems[0], keys_behind)
+        elif hsm.state is HsmState.ACTIVE and blocked_paths:
+            state = _blocked_state(blocked_paths)
+        elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
+            state = "unknown"
+        users = None
+        if hsm_id in free_user_slots:
+            users = limits(cluster.hsm_type).users - free_user_slots[hsm_id]
+        session_count = int(sessions[hsm_id][-1].value) if sessions.get(hsm_id) else None
+        return HsmFigures(hsm_id, mark, state, key_counts.get(hsm_id), users, session_count, keys_behind > 0)
+
+    zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
+    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))
+    zone_of = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
+    return {zone: [hsm for hsm in hsms if zone_of[hsm.hsm_id] == zone] for zone in zones}
+
+
+def _problem_state(problem: Problem, keys_behind: int) -> str:
+    if problem.topic is StatusTopic.KEYS and keys_behind:
+        return f"{pluralize(keys_behind, 'key')} behind"
+    if problem.topic is StatusTopic.KEYS and problem.cause is Cause.MISSING:
+        return "key missing"
+    return problem.brief
+
+
+def _blocked_state(paths: Sequence[Problem]) -> str:
+    if len(paths) == 1:
+        return f"blocked: {paths[0].client}"
+    return f"{len(paths)} clients blocked"

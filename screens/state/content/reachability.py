@@ -1,0 +1,250 @@
+"""The data of the Network screen: which client can reach which HSM.
+
+A *pair* or *path* is one client and one HSM. Its `PairResult` comes from analyzing the AWS configuration (routes,
+security groups, network ACLs). A *probe* is a real connection test from a client host: `answers` has those that this
+screen has run, and `past_tests` the stored ones. `Reachability` combines all this into a status symbol for each path
+and a verdict for the screen; `read_network.py` creates it.
+
+From worst to best, a path is BAD (blocked), UNREADABLE (unknown), PARTIAL (degraded), REPORTED (allowed by the
+configuration) or PROVED (reached by a probe).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import age, pluralize
+from hsmctl.host.rules.probe import ProbeResult
+from hsmctl.net.links import Histories
+from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
+from hsmctl.net.rules.links import Link, LinkState
+from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.status.rules.facts import ClientReach
+
+Answer = ProbeResult | HsmctlError
+"""The probe's result for an HSM, or why a client host could not try."""
+Answers = Mapping[tuple[str, str], Answer]
+_WORDS = {Mark.BAD: "blocked", Mark.UNREADABLE: "unknown", Mark.PARTIAL: "degraded"}
+_SENTENCES = {
+    Mark.BAD: "{} cannot reach {}",
+    Mark.UNREADABLE: "Could not tell whether {} reaches {}",
+    Mark.PARTIAL: "The connection from {} to {} is not reliable",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PathsOfClient:
+    """The paths of one client to all HSMs, for one port and IP version."""
+
+    client: str
+    """The client's instance id, interface id or address."""
+    name: str
+    """The client's name in the configuration."""
+    port: int
+    family: int
+    """The IP version."""
+    pairs: Mapping[str, PairResult]
+    """The result of each path by HSM id, with the HSMs of one AZ together."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reachability:
+    """The analyzed paths from all clients to a cluster's HSMs, with the probe results so far."""
+
+    pairs: tuple[PairResult, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
+    """The configured name of each client, by its id or address."""
+    answers: Answers = field(default_factory=dict)
+    """Probe results by client name and HSM."""
+    failed_requests: int = 0
+    """Number of AWS requests that failed."""
+    links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
+    """The peerings, VPNs and other links on each client's paths, by the client's id or address."""
+    histories: Histories = field(default_factory=Histories)
+    """The state of each link over the last day, from CloudWatch."""
+    reach: ClientReach | None = None
+    """The same paths in the form that the rules of `hsmctl status` take."""
+    admissions: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """A caution and hsmctl's own command for each client that the cluster's security group does not allow."""
+    past_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
+    """The stored results of earlier probes, by client name and HSM."""
+
+    def client_name(self, pair: PairResult) -> str:
+        """Return the configured name of the pair's client."""
+        return self.names.get(pair.client, pair.client)
+
+    @property
+    def hsms(self) -> Sequence[str]:
+        """Return the HSMs, grouped by zone. The command line uses the same numbers."""
+        return tuple(dict.fromkeys(pair.hsm for pair in self.pairs))
+
+    @property
+    def client_paths(self) -> Sequence[PathsOfClient]:
+        """Return the paths by client, worst client first."""
+        pairs_by_client: dict[tuple[str, int, int], dict[str, PairResult]] = {}
+        for pair in self.pairs:
+            pairs_by_client.setdefault((pair.client, pair.port, pair.family), {})[pair.hsm] = pair
+        client_paths = [
+            PathsOfClient(client=client, name=self.names.get(client, client), port=port, family=family, pairs=pairs)
+            for (client, port, family), pairs in pairs_by_client.items()
+        ]
+        return sorted(client_paths, key=self._client_sort_key)
+
+    def _client_sort_key(self, paths: PathsOfClient) -> tuple[int, int, str]:
+        return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
+
+    def worst(self, paths: PathsOfClient) -> PairResult:
+        """Return the path with the worst result."""
+        return min(paths.pairs.values(), key=lambda pair: rank(self.mark(pair)))
+
+    def shown_path(self, paths: PathsOfClient, hsm_id: str) -> PairResult:
+        """Return the path to the chosen HSM; the worst one if none is chosen."""
+        return paths.pairs.get(hsm_id) or self.worst(paths)
+
+    def problem_count(self, paths: PathsOfClient) -> int:
+        """Count the HSMs to which this client's path is not known to be open."""
+        return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
+
+    @property
+    def fixes(self) -> Sequence[str]:
+        """Return the different fixes that the paths need, those of the worst client first."""
+        pairs = [pair for paths in self.client_paths for pair in paths.pairs.values()]
+        findings = [finding for pair in pairs for finding in (pair.primary, *pair.findings) if finding]
+        # A finding `decides` if it blocks or degrades the path, or leaves it unknown.
+        return tuple(dict.fromkeys(finding.fix for finding in findings if finding.decides and finding.fix))
+
+    def more_fixes(self, fix: str) -> str:
+        """Say how many fixes are needed besides this one; empty if none."""
+        if others := set(self.fixes) - {fix}:
+            return f"Apply it, then press r: {len(others)} more to follow"
+        return ""
+
+    def answer(self, pair: PairResult) -> Answer | None:
+        """Return the probe's result for this path; None if it was not probed."""
+        return self.answers.get((self.client_name(pair), pair.hsm))
+
+    def past_test(self, pair: PairResult) -> PastProbe | None:
+        """Return the stored test of this path."""
+        return self.past_tests.get((self.client_name(pair), pair.hsm))
+
+    def admission(self, pair: PairResult) -> tuple[str, str]:
+        """Return a caution about the fix of this path, and hsmctl's own command for it; both may be empty."""
+        if lacks_admission(pair) and pair.client in self.admissions:
+            return self.admissions[pair.client]
+        return "", ""
+
+    def combined_result(self, pair: PairResult) -> Combined | None:
+        """Combine AWS's configuration with the probe's result; None if there is no result."""
+        answer = self.answer(pair)
+        if isinstance(answer, ProbeResult):
+            return combine_verdicts(pair.verdict.value, answer)
+        return None
+
+    def mark(self, pair: PairResult) -> Mark:
+        """Return the symbol of a path, from the AWS configuration and any connection tests.
+
+        A probe that was just run and gave a result decides, combined with the configuration: a reachable path is then
+        PROVED. `STATIC_DECIDES` means that the probe gave no result.
+
+        Otherwise a stored test counts. The path is PROVED if that test and the configuration both say reachable and
+        there is no newer probe result; if not, it gets the worse of their two marks. Without any test the configuration
+        decides, and an allowed path is only REPORTED.
+        """
+        combined = self.combined_result(pair)
+        if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
+            return Mark.PROVED if combined.verdict is NetVerdict.REACHABLE else combined.verdict.mark
+        if test := self.past_test(pair):
+            if combined is None and test.verdict is pair.verdict is NetVerdict.REACHABLE:
+                return Mark.PROVED
+            return min(pair.verdict.mark, test.verdict.mark, key=rank)
+        return pair.verdict.mark
+
+    def word(self, pair: PairResult) -> str:
+        """Return the result of a path in a word."""
+        mark = self.mark(pair)
+        if mark is Mark.PROVED:
+            return "reached"
+        return _WORDS.get(mark, "allowed")
+
+    def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
+        """Return the mark, the word and the sentence of the screen's banner. `zones` has the zone of each HSM.
+
+        If even the worst path is open, the sentence covers all clients. Otherwise it is about the worst client and the
+        HSMs to which its paths have the worst mark, and only counts the other clients with problems. The HSMs are named
+        as exactly as possible: one id, all HSMs, all those of one zone, or else a count. An example is "app1 cannot
+        reach the 2 HSMs in eu-central-1a (and 1 more client with problems)".
+        """
+        client_paths = self.client_paths
+        hsms = self.hsms
+        worst = self.worst(client_paths[0])
+        mark = self.mark(worst)
+        clients = {paths.name for paths in client_paths}
+        if mark not in _WORDS:
+            client_words = _name_or_all(list(clients), "clients")
+            hsm_words = _name_or_all(hsms, "HSMs")
+            if mark is Mark.PROVED:
+                return mark, "reached", f"The test from {client_words} reached {hsm_words}"
+            return mark, "allowed", f"The AWS configuration lets {client_words} reach {hsm_words}"
+        affected = {hsm for hsm, pair in client_paths[0].pairs.items() if self.mark(pair) is mark}
+        zone = zones.get(worst.hsm)
+        if len(affected) == 1:
+            hsm_words = worst.hsm
+        elif len(affected) == len(hsms):
+            if mark is Mark.BAD:
+                hsm_words = f"any of the {len(affected)} HSMs"
+            else:
+                hsm_words = f"the {len(affected)} HSMs"
+        elif affected == {hsm for hsm in hsms if zones.get(hsm) == zone}:
+            hsm_words = f"the {len(affected)} HSMs in {zone}"
+        else:
+            hsm_words = f"{len(affected)} of {len(hsms)} HSMs"
+        other_clients = {paths.name for paths in client_paths if self.problem_count(paths)} - {client_paths[0].name}
+        others_note = ""
+        if other_clients:
+            others_note = f" (and {pluralize(len(other_clients), 'more client')} with problems)"
+        return mark, _WORDS[mark], _SENTENCES[mark].format(client_paths[0].name, hsm_words) + others_note
+
+    def summary(self, now: datetime) -> str:
+        """Count the open paths, the tests and the failed requests."""
+        open_count = sum(self.mark(pair) not in (Mark.BAD, Mark.UNREADABLE) for pair in self.pairs)
+        tested = [pair for pair in self.pairs if self.combined_result(pair) or self.past_test(pair)]
+        text = f"{open_count} of {pluralize(len(self.pairs), 'path')}"
+        if tested:
+            oldest = min((test.at for test in map(self.past_test, tested) if test), default=now)
+            text += f" open; {len(tested)} tested {age(now, oldest)} ago."
+        else:
+            text += " allowed by the AWS configuration; not tested."
+        down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}
+        if down_links:
+            text += f" {pluralize(len(down_links), 'link')} down; d has details."
+        if self.failed_requests:
+            text += f" {pluralize(self.failed_requests, 'request')} to AWS failed."
+        return text
+
+
+def failed_paths(answers: Answers) -> set[tuple[str, str]]:
+    """Return the client name and HSM of each probe that has tried its HSM and not reached it."""
+    results = {path: judge_probe(answer) for path, answer in answers.items() if isinstance(answer, ProbeResult)}
+    return {path for path, result in results.items() if result and result[0] is not NetVerdict.REACHABLE}
+
+
+def lacks_admission(pair: PairResult) -> bool:
+    """Return whether a path is blocked because the cluster's security group does not allow the client."""
+    if any(finding.code is FindingCode.NAT_REWRITES_SOURCE for finding in pair.findings):
+        return False  # allowing the client's own address would not help
+    return pair.primary is not None and pair.primary.code == FindingCode.SG_INGRESS_NO_MATCH
+
+
+def _name_or_all(names: Sequence[str], plural: str) -> str:
+    """Return the only name, or a phrase such as `both HSMs` or `all 3 HSMs`."""
+    if len(names) == 1:
+        return names[0]
+    if len(names) == 2:
+        return f"both {plural}"
+    return f"all {len(names)} {plural}"

@@ -1,0 +1,98 @@
+"""The blocking reads with which `ContextSession` gets the status of its clusters.
+
+They wrap the services behind `hsmctl status`, which `connection.use` creates. Each runs on a thread and imports its
+service only then, so that the UI's first frame does not wait for the imports.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed, Outcome
+from hsmctl.base.settings.clients import client_host_names
+from hsmctl.base.settings.tokens import has_only_tokens
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.connection import Connection
+
+if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
+    from hsmctl.change.rules.operation import Operation
+    from hsmctl.screens.state.facts.known_facts import HostChecks
+    from hsmctl.state.rules.observation import Memory
+    from hsmctl.status.rules.status import ClusterStatus
+    from hsmctl.status.rules.unfinished import UnfinishedWork
+
+
+def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
+    """Read the status of all clusters. In the lab, a client host is also asked about the users."""
+    from hsmctl.status.status import StatusChecks, StatusOptions
+
+    context = connection.context
+    asks_host = context.conveniences.free_reads and bool(context.clients)
+    return connection.use(StatusChecks).read_statuses(StatusOptions(host=asks_host))
+
+
+def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
+    """Read the metrics of these clusters again, and keep their networks and backups."""
+    from hsmctl.status.status import StatusChecks
+
+    return connection.use(StatusChecks).refresh_statuses(statuses)
+
+
+def check_hosts(connection: Connection, cluster: Cluster) -> HostChecks:
+    """Check the cluster's client hosts against its current HSMs; return the outcome by host name."""
+    from hsmctl.app.cluster_clients import check_clients
+
+    try:
+        cluster = connection.account.cluster(cluster.cluster_id)
+    except HsmctlError:  # the refresh reports that
+        return {}
+    try:
+        return check_clients(connection, cluster, seconds_left())
+    except HsmctlError as error:
+        return dict.fromkeys(client_host_names(connection.context_of(cluster)), Failed(error))
+
+
+def read_memory(connection: Connection, cluster: Cluster) -> Outcome[Memory]:
+    """Read what earlier checks have stored about a cluster."""
+    from hsmctl.status.status import StatusChecks
+
+    return connection.use(StatusChecks).stored(cluster.cluster_id)
+
+
+def running_elsewhere(connection: Connection, account: str, region: str) -> list[Operation]:
+    """Return the operations of other processes in this account and region, from the journal as it was just read.
+
+    The process may be on another machine or on this one. An operation that names no account or region counts for all.
+    """
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    return [
+        operation
+        for operation in connection.use(UnfinishedWorkFinder).last_running
+        if operation.plan.account in ("", account)
+        and operation.plan.region in ("", region)
+        and (connection.operations.running_elsewhere(operation) or _runs_in_other_local_process(connection, operation))
+    ]
+
+
+def _runs_in_other_local_process(connection: Connection, operation: Operation) -> bool:
+    """Return whether another process on this machine holds the operation."""
+    return connection.operations.holder(operation) not in (None, os.getpid())
+
+
+def read_unfinished_work(connection: Connection) -> tuple[UnfinishedWork, ...]:
+    """Read the interrupted operations, and the resources that restore tests have left behind.
+
+    A context that has only PKCS#11 tokens does not use AWS, so it gets only the operations without an AWS account.
+    """
+    from hsmctl.status.rules.unfinished import interrupted_work
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    finder = connection.use(UnfinishedWorkFinder)
+    if has_only_tokens(connection.context):  # the journal also has the work of other contexts, which needs AWS
+        return tuple(interrupted_work(operation) for operation in finder.interrupted() if not operation.plan.account)
+    return finder.read(seconds_left())

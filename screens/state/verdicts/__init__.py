@@ -1,0 +1,1 @@
+"""Derives marks and verdicts from the facts."""

@@ -1,0 +1,206 @@
+"""Looks up the problems of clusters and HSMs in a `FleetState`, and derives their status symbols.
+
+The problems were already judged by `status/rules`, so the screens agree with `hsmctl status`. A symbol (`Mark`)
+combines three things: those problems, the UI's own sync check, and whether data is still missing. For example, a
+cluster without problems shows "in progress" until its status has been read and its sync check has ended, and only then
+"passed".
+"""
+
+from __future__ import annotations
+
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.marks import Mark, Tone
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.verdicts.signs import (
+    NO_FINDING,
+    everything,
+    hsm_subject,
+    sign_of,
+)
+from hsmctl.screens.state.words.short_names import state_word
+from hsmctl.state.rules.past_check import Cell
+from hsmctl.status.rules.problem import Cause, Problem, rank_problems
+from hsmctl.status.rules.region_problems import slow_aws_problem, unread_region_problem
+from hsmctl.status.rules.unfinished import reported_operation_ids
+
+
+def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
+    """Return all problems, worst first.
+
+    These are the root problems of each cluster, the regions and contexts that could not be read (`unread_because` for
+    this one, `unread` for others), slow answers from AWS, and unfinished work.
+    """
+    problems = [problem for cluster in fleet.clusters or () for problem in causes_of(cluster, fleet)]
+    if error := fleet.unread_because:
+        problems.append(unread_region_problem(error))
+    problems += fleet.unread
+    if fleet.slow_seconds:
+        problems.append(slow_aws_problem(fleet.slow_seconds))
+    return rank_problems([*problems, *unfinished_beside_clusters(fleet)])
+
+
+def unfinished_beside_clusters(fleet: FleetState) -> list[Problem]:
+    """Return the problems about unfinished work that no cluster's status already reports."""
+    named = reported_operation_ids(fleet.statuses.values())
+    return [problem for problem in fleet.unfinished if problem.about not in named]
+
+
+def problems_of(cluster: Cluster, fleet: FleetState) -> tuple[Problem, ...]:
+    """Return the problems of one cluster, worst first."""
+    return fleet.problems.get(cluster.cluster_id, ())
+
+
+def causes_of(cluster: Cluster, fleet: FleetState) -> list[Problem]:
+    """Return the cluster's root problems, which are listed and counted; leave out their consequences."""
+    return [problem for problem in problems_of(cluster, fleet) if problem.follows_from is None]
+
+
+def problems_of_hsm(cluster: Cluster, name: str, fleet: FleetState) -> list[Problem]:
+    """Return the cluster's problems that name this HSM, or whose repair replaces it; worst first.
+
+    `hsm_subject` also selects the problem that no HSM could be read. That one names no HSM and has no repair, and is
+    left out here.
+
+    Args:
+        name: The id of the HSM.
+    """
+    return [
+        problem
+        for problem in filter(hsm_subject(name), problems_of(cluster, fleet))
+        if problem.hsms or problem.remedy.repair
+    ]
+
+
+def waiting_mark(fleet: FleetState) -> Mark:
+    """Return the symbol for missing status data: pending, or unproven if reading the status failed."""
+    return Mark.UNPROVEN if fleet.status_error else Mark.PENDING
+
+
+def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
+    """Return the symbol of a cluster: that of its worst root problem, or else how well its state is known.
+
+    Without problems, the UI's sync check decides; `.current` is that check without any results that are outdated. The
+    cluster passes if the check has a `coverage`, because whatever such a check finds is listed as a problem. It also
+    passes if the check has no `report`, but another command has stored a passed check since the UI opened
+    (`is_checked`). In all other cases `check_mark` gives the symbol.
+
+    While the cluster's status has not been read, a pending, unchecked or passed symbol is replaced by `waiting_mark`. A
+    cluster is thus not shown as good before its status has been read and its keys checked.
+    """
+    known_problems = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
+    if known_problems.problems:
+        return sign_of(everything, known_problems)
+    check = fleet.check(cluster).current
+    # What a check of the evidence found is among the problems, unless it was repaired since.
+    if check.coverage or (check.report is None and fleet.is_checked(cluster)):
+        observed_mark = NO_FINDING
+    else:
+        observed_mark = check_mark(check)
+    if observed_mark.tone is Tone.GOOD and not fleet.is_checked(cluster):  # too old, or without keys
+        observed_mark = Mark.PENDING if check.running else Mark.UNPROVEN
+    if cluster.cluster_id not in fleet.statuses and rank(observed_mark) >= rank(Mark.PENDING):
+        observed_mark = waiting_mark(fleet)
+    return sign_of(everything, known_problems, observed_mark)
+
+
+def check_mark(check: SyncCheck) -> Mark:
+    """Return the symbol of a sync check.
+
+    A `report` gives its own symbol once all HSMs have answered (`complete`). Before that the check is in progress,
+    unless the report already shows a failure, that is, a mark worse than UNREADABLE. A `coverage` gives the symbol of
+    its verdict. A check without a result is in progress if it is running, UNREADABLE if it has failed, and otherwise
+    not checked.
+    """
+    if check.report is not None:
+        mark = check.report.mark
+        if check.complete or rank(mark) < rank(Mark.UNREADABLE):
+            return mark
+        return Mark.PENDING
+    if check.coverage is not None:
+        return check.coverage.verdict.mark
+    if check.running:
+        return Mark.PENDING
+    return Mark.UNREADABLE if check.error else Mark.UNPROVEN
+
+
+def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
+    """Return the symbol of each HSM: the worst of its state, its problems, and what its keys showed."""
+    known_problems = fleet.known_problems(cluster)
+    return {
+        hsm.hsm_id: sign_of(hsm_subject(hsm.hsm_id), known_problems, _observed_hsm_mark(hsm, cluster, fleet))
+        for hsm in cluster.hsms
+    }
+
+
+def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
+    """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it.
+
+    An HSM that is not ACTIVE simply has the symbol of its state. As for a cluster, an HSM does not pass before the
+    cluster's status has been read.
+    """
+    if hsm.state is not HsmState.ACTIVE:
+        return hsm.state.mark
+    marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
+    for problem in problems_of(cluster, fleet):
+        cut_off_ids = problem.path.cut_off_hsms
+        # A client that reaches no HSM says nothing against this one.
+        if hsm.hsm_id in cut_off_ids and len(cut_off_ids) < len(cluster.hsms):
+            marks.append(problem.mark)
+        is_unlocated = problem.cause in (Cause.MISSING, Cause.CHANGING) and problem.sync_finding and not problem.hsms
+        if is_unlocated and _has_fewer_keys(hsm, cluster, fleet):
+            marks.append(max(problem.mark, Mark.ATTENTION, key=rank))
+    if cluster.cluster_id not in fleet.statuses:
+        marks.append(waiting_mark(fleet))
+    return min(marks, key=rank)
+
+
+def _has_fewer_keys(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> bool:
+    status = fleet.statuses.get(cluster.cluster_id)
+    counts = {row.hsm_id: row.keys for row in status.hsm_counts if row.keys is not None} if status else {}
+    return hsm.hsm_id in counts and counts[hsm.hsm_id] < max(counts.values())
+
+
+def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
+    """Return the cluster's HSMs: those with problems first, then by zone."""
+    marks = hsm_marks(cluster, fleet)
+    return sorted(cluster.hsms, key=lambda hsm: (rank(marks[hsm.hsm_id]), hsm.zone, hsm.hsm_id))
+
+
+def replica_mark(name: str, check: SyncCheck) -> Mark:
+    """Return the symbol that a sync check gives to one HSM or token.
+
+    If the check has not read it, the symbol is PENDING while its answer is awaited, and otherwise `NO_FINDING`: the
+    check has nothing against it. If it was read, the symbol is that of its worst key, or a pass if all its keys are
+    fine. If reading it failed, the symbol is UNREADABLE, or PENDING if it cannot be read yet.
+
+    Args:
+        name: The id of the HSM, or the name of the token.
+    """
+    reading = check.reading(name)
+    if check.judgement is None or reading is None:
+        return Mark.PENDING if name in check.waiting_for else NO_FINDING
+    return check.judgement.report.replica_mark(reading, check.judgement.worst.get(name, Cell.PROVED))
+
+
+def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
+    """Return everything that is wrong with an HSM in a few words; empty if nothing is known.
+
+    The parts are its state unless it is active, how its keys differ in the UI's comparison, and problems with its
+    health, metrics or connection tests. Without a comparison, the first problem that any sync check has found is added.
+    """
+    parts = [
+        f"{state_word(hsm.state)} {hsm.message}".strip()
+        for hsm in cluster.hsms
+        if hsm.hsm_id == name and hsm.state is not HsmState.ACTIVE
+    ]
+    comparison = fleet.check(cluster).judgement
+    if comparison and name in comparison.reasons:
+        parts.append(comparison.reasons[name])
+    problems = problems_of_hsm(cluster, name, fleet)
+    causes = (Cause.UNHEALTHY, Cause.NO_METRIC, Cause.PROBE_FAILED)
+    parts += [problem.brief for problem in problems if problem.cause in causes]
+    if comparison is None:
+        parts += [problem.says for problem in problems if problem.sync_finding][:1]
+    return " · ".join(dict.fromkeys(parts))

@@ -1,0 +1,1 @@
+"""Rewords the texts of rules and shell commands for the screens."""
