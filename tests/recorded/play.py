@@ -35,8 +35,8 @@ from typing import Any
 HERE = Path(__file__).parent
 DATA = HERE.parent / "data" / "recorded"
 FILES = DATA / "files"
-RELEASES = ("7a2d0b9", "5f2128f", "3b44661d", "ee147d6c", "e28a78fe", "fae5d693", "a07c1eae", "40a4322c", "736fbacc")
-"""The commits whose answers are recorded, oldest first."""
+RELEASES = ("0.1.0-1", "0.1.0-2", "0.1.0-3", "0.1.0-4", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+"""Oldest first. Four commits were released as 0.1.0; the manual's page `releasing` names them."""
 RECORDS = {
     name: [DATA / release / name for release in RELEASES if (DATA / release / name).exists()]
     for name in ("commands.txt", "services.txt", "cluster_up.txt")

@@ -1,6 +1,6 @@
 """Runs a record against a lab of its own, names each difference, and records answers.
 
-    PYTHONPATH=tests .venv/bin/python -m recorded.record_answers tests/data/recorded/COMMIT/services.txt
+    PYTHONPATH=tests .venv/bin/python -m recorded.record_answers tests/data/recorded/VERSION/services.txt
 
 It ends with 1 where a program that reads the answers would notice a difference. Commands are added to a record as
 lines `$ hsmctl …`.

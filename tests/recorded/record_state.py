@@ -1,6 +1,6 @@
 """Makes a folder of stored state by using an hsmctl: what later versions have to open (test_state.py).
 
-    .venv/bin/python tests/recorded/record_state.py PYTHON tests/data/state/COMMIT
+    .venv/bin/python tests/recorded/record_state.py PYTHON tests/data/state/VERSION
 
 It uses the hsmctl of the interpreter PYTHON. Run it as root in a container that has NGINX and is thrown away, with a
 host name that may be published: it sets up a web server, and works in /srv/hsmctl so that no path names the machine.

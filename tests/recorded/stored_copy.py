@@ -31,9 +31,9 @@ def stored_since(first_release: str) -> list[Path]:
 def continued_since(first_release: str) -> list:
     """The same folders for a test that starts their labs, which takes about 20 s of each release.
 
-    The releases from fae5d693 on share that time: the newest has it, and the others run among the slow tests.
+    The releases from 0.3.0 on share that time: the newest has it, and the others run among the slow tests.
     """
-    superseded = stored_since("fae5d693")[1:]
+    superseded = stored_since("0.3.0")[1:]
     return [
         pytest.param(folder, id=folder.name, marks=[pytest.mark.slow] if folder in superseded else [])
         for folder in stored_since(first_release)
@@ -123,7 +123,7 @@ def lab_settings(player: Player, **settings: str) -> Iterator[None]:
 
 
 def password_in(player: Player, kind: str, name: str, *, pending: bool = False) -> str:
-    """A stored password, read without hsmctl from where 3b44661d keeps it."""
+    """A stored password, read without hsmctl from where 0.1.0-3 keeps it."""
     suffix = ".pending" if pending else ""
     if kind == "file":
         return (player.folder / "lab" / f"{name}{suffix}").read_text().strip()

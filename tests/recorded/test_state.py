@@ -35,18 +35,18 @@ from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
 PASSWORD_OF_PAY = '{ pay = { file = "../passwords/pay" } }'
-"""From fae5d693 on, the manifest and the baseline have the keys of this second crypto user."""
-since_7a2d0b9 = pytest.mark.parametrize("stored", continued_since("7a2d0b9"), indirect=True)
-since_5f2128f = pytest.mark.parametrize("stored", continued_since("5f2128f"), indirect=True)
-since_3b44661d = pytest.mark.parametrize("stored", continued_since("3b44661d"), indirect=True)
-since_fae5d693 = pytest.mark.parametrize("stored", continued_since("fae5d693"), indirect=True)
+"""From 0.3.0 on, the manifest and the baseline have the keys of this second crypto user."""
+since_0_1_0_1 = pytest.mark.parametrize("stored", continued_since("0.1.0-1"), indirect=True)
+since_0_1_0_2 = pytest.mark.parametrize("stored", continued_since("0.1.0-2"), indirect=True)
+since_0_1_0_3 = pytest.mark.parametrize("stored", continued_since("0.1.0-3"), indirect=True)
+since_0_3_0 = pytest.mark.parametrize("stored", continued_since("0.3.0"), indirect=True)
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
 )
 
 
-@pytest.fixture(scope="module", params=stored_since("7a2d0b9"), ids=lambda path: path.name)
+@pytest.fixture(scope="module", params=stored_since("0.1.0-1"), ids=lambda path: path.name)
 def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Player]:
     """A player in a private copy of the folder."""
     folder = tmp_path_factory.mktemp("stored") / request.param.name
@@ -62,14 +62,14 @@ def test_the_configuration_is_valid_with_every_key(stored: Player) -> None:
     assert answer(stored, "-c prod config show")["price_per_hour"] == "1.60"
 
 
-@pytest.mark.parametrize("stored", stored_since("a07c1eae"), indirect=True, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", stored_since("0.4.0"), indirect=True, ids=lambda path: path.name)
 def test_the_intended_sizes_are_read(stored: Player) -> None:
     sections = answer(stored, "-c prod config show")["cluster"]
     sizes = {section["cluster"]: (section.get("min_hsms"), section.get("min_azs")) for section in sections}
     assert sizes == {"orders": (3, 3), "dev": (0, None)}
 
 
-@pytest.mark.parametrize("stored", stored_since("40a4322c"), indirect=True, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", stored_since("0.5.0"), indirect=True, ids=lambda path: path.name)
 def test_the_known_certificates_are_read_whole(stored: Player) -> None:
     (hold,) = answer(stored, "sync hold list")
     history = SqliteHistory(stored.folder / "state" / "history.sqlite")
@@ -79,7 +79,7 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
     assert reading.as_observation().details in [observation.details for observation in observations]
 
 
-@pytest.mark.parametrize("stored", stored_since("736fbacc"), indirect=True, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", stored_since("0.6.0"), indirect=True, ids=lambda path: path.name)
 def test_a_lost_key_stays_a_problem(stored: Player) -> None:
     (hold,) = answer(stored, "sync hold list")
     history = SqliteHistory(stored.folder / "lost" / "history.sqlite")
@@ -98,7 +98,7 @@ def test_the_terminal_ui_remembers(stored: Player) -> None:
     assert (remembered.theme, remembered.every, remembered.lines[-1]) == ("nord", {"lab": 60.0}, "sync")
 
 
-@since_7a2d0b9
+@since_0_1_0_1
 def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Player) -> None:
     start_lab(stored)
     (interrupted,) = answer(stored, "operation list")
@@ -109,14 +109,14 @@ def test_the_lab_goes_on_with_the_operation_and_the_initialization(stored: Playe
     assert answer(stored, "cluster init sign begun")["stage"] == "signed"
 
 
-@pytest.mark.parametrize("stored", stored_since("5f2128f"), indirect=True, ids=lambda path: path.name)
+@pytest.mark.parametrize("stored", stored_since("0.1.0-2"), indirect=True, ids=lambda path: path.name)
 def test_the_journal_is_whole(stored: Player) -> None:
     verified = answer(stored, "journal verify")
     assert verified["records"]
     assert not verified["problems"]
 
 
-@since_5f2128f
+@since_0_1_0_2
 def test_the_manifest_is_verified_and_a_drill_takes_it(stored: Player) -> None:
     start_lab(stored)
     (manifest,) = (stored.folder / "state" / "manifests").glob("*/*.json")
@@ -127,14 +127,14 @@ def test_the_manifest_is_verified_and_a_drill_takes_it(stored: Player) -> None:
         assert answer(stored, f"backup drill {manifest.parent.name} --dry-run")["ready"]
 
 
-@since_5f2128f
+@since_0_1_0_2
 def test_the_posture_is_compared_with_its_baseline(stored: Player) -> None:
     start_lab(stored)
     changes = answer(stored, "posture diff", 1)["changes"]
     assert [change["word"] for change in changes if change["kind"] == "cluster"] == ["added"]
 
 
-@since_5f2128f
+@since_0_1_0_2
 def test_a_team_goes_on_with_its_bucket(stored: Player) -> None:
     start_lab(stored)
     objects = lab_bucket.LabBucket(stored.run(Entry("hsmctl lab env"))[1]["out"]).objects()
@@ -151,7 +151,7 @@ def test_a_team_goes_on_with_its_bucket(stored: Player) -> None:
     assert not answer(stored, "operation list", variables=MEMBER)
 
 
-@since_3b44661d
+@since_0_1_0_3
 def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -> None:
     start_lab(stored)
     cluster = answer(stored, "hsm list lab")[0]["cluster_id"]
@@ -180,7 +180,7 @@ def test_known_problems_are_read_whole_and_a_check_clears_them(stored: Player) -
     assert [problem.says for problem in open_findings()] == []
 
 
-@since_3b44661d
+@since_0_1_0_3
 @pytest.mark.parametrize(
     ("user", "kind", "name"),
     [("ann", "file", "../passwords/ann"), ("bob", "secretsmanager", "hsm/bob"), ("eve", "ssm", "/hsm/eve")],
@@ -194,7 +194,7 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
     assert not answer(stored, "journal verify", variables=machine)["problems"]
     move_journal(stored.folder / "changing" / user, stored.folder, stored.folder / "lab")
     pending = None
-    if user != "eve" or stored.folder.name in ("3b44661d", "ee147d6c"):  # later ones had only copied the old password
+    if user != "eve" or stored.folder.name in ("0.1.0-3", "0.1.0-4"):  # later ones had only copied the old password
         pending = password_in(stored, kind, name, pending=True)
     old_password = password_in(stored, kind, name)
     assert old_password != pending
@@ -205,7 +205,7 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
     with lab_settings(stored, passwords='{ admin = { file = "secrets/admin" } }'):
         answer(stored, f"operation resume {interrupted['operation_id']}", variables=machine)
     assert not answer(stored, "operation list", variables=machine)
-    if user == "eve" and stored.folder.name != "3b44661d":  # its saving step had not ended, and runs again
+    if user == "eve" and stored.folder.name != "0.1.0-3":  # its saving step had not ended, and runs again
         assert password_in(stored, kind, name) not in (old_password, pending)
     else:
         assert password_in(stored, kind, name) == pending
@@ -213,7 +213,7 @@ def test_a_change_of_password_goes_on_with_its_pending_password(
         answer(stored, "key list --cluster lab", variables=machine)
 
 
-@since_fae5d693
+@since_0_3_0
 def test_the_baseline_has_the_keys_of_both_crypto_users(stored: Player) -> None:
     start_lab(stored)
     cluster = answer(stored, "hsm list lab")[0]["cluster_id"]
@@ -229,7 +229,7 @@ def test_the_baseline_has_the_keys_of_both_crypto_users(stored: Player) -> None:
     assert "payroll" in after["out"]
 
 
-@pytest.mark.parametrize("folder", continued_since("3b44661d"))
+@pytest.mark.parametrize("folder", continued_since("0.1.0-3"))
 def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(folder: Path, tmp_path: Path) -> None:
     with copy_of(folder / "up", tmp_path / "up", f"{RECORDED_IN}/up") as player:
         start_lab(player, "--empty")
@@ -250,7 +250,7 @@ def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(
                 answer(player, f"user create by_{admin} --role crypto-user --admin {admin} --sink file:by_{admin}")
 
 
-@pytest.mark.parametrize("folder", stored_since("5f2128f"), ids=lambda path: path.name)
+@pytest.mark.parametrize("folder", stored_since("0.1.0-2"), ids=lambda path: path.name)
 def test_the_record_of_an_integration_is_shown_as_it_was(folder: Path, tmp_path: Path) -> None:
     world = HostWorld()
     record = (folder / "integration" / "integration.json").read_text()

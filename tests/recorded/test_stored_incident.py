@@ -39,7 +39,7 @@ def status_when_recorded(player: play.Player, name: str) -> int:
     return run(["status", "--no-reach", "-o", "json"], connect, player.environment | variables)
 
 
-@pytest.mark.parametrize("folder", continued_since("ee147d6c"))
+@pytest.mark.parametrize("folder", continued_since("0.1.0-4"))
 def test_an_incident_goes_on(folder: Path, tmp_path: Path, capsys, monkeypatch) -> None:
     with copy_of(folder / "incident", tmp_path / "incident", f"{RECORDED_IN}/incident") as player:
         start_lab(player)
@@ -53,7 +53,7 @@ def test_an_incident_goes_on(folder: Path, tmp_path: Path, capsys, monkeypatch) 
             if name != "bob":  # a shared check names only its first problem
                 assert "Key db-kek-000 is missing" in status
 
-        if folder in stored_since("e28a78fe"):
+        if folder in stored_since("0.2.0"):
             (blocked,) = answer(player, "login status", variables=MACHINES["bob"])
             assert blocked["user"] == "sam"
 

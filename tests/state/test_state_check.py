@@ -24,7 +24,7 @@ from hsmctl.state.io.journal_file import FileJournal
 from hsmctl.state.io.state_check import state_problems
 from hsmctl.token.io.pin_breaker import VERSION as BREAKER_VERSION
 
-STORED = Path(__file__).parents[1] / "data" / "state" / "7a2d0b9" / "state"
+STORED = Path(__file__).parents[1] / "data" / "state" / "0.1.0-1" / "state"
 HOLD = "holds/cluster-qqcw353rthy.json"
 
 

@@ -17,7 +17,7 @@ from support.host.scripted_terminal import PROMPT
 from hsmctl.key.io.jwk import write_jwk
 
 _ROOT = Path(__file__).parents[2]
-_STATE = _ROOT / "tests/data/state/7a2d0b9/state"
+_STATE = _ROOT / "tests/data/state/0.1.0-1/state"
 _EC = ec.derive_private_key(1, ec.SECP256R1())
 _EDWARDS = ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32))
 
