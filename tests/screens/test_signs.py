@@ -20,10 +20,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.repair_list import Repair
 
-SCREENS = Path(signs.__file__).parents[1]
+SCREENS = Path(signs.__file__).parents[2]
 TICKS = {mark.name for mark in Mark if mark.tone is Tone.GOOD}
 OWN_TICKS = {
-    "the definition": ("state/signs.py",),
+    "the definition": ("state/verdicts/signs.py",),
     "fields of forms, and checks of plans": (
         "forms/",
         "views/first_start/",
@@ -31,16 +31,16 @@ OWN_TICKS = {
         "widgets/password_window.py",
     ),
     "steps that are done": (
-        "state/cluster_progress.py",
+        "state/facts/cluster_progress.py",
         "views/initialization/",
         "views/operation.py",
         "widgets/plan_text.py",
         "widgets/repair_text.py",
         "widgets/approval_text.py",
     ),
-    "events": ("state/events.py", "views/log.py", "views/timeline/"),
+    "events": ("state/content/events.py", "views/log.py", "views/timeline/"),
     "the evidence behind a sign: paths, hops, compared copies, certificates, copies of backups": (
-        "state/reachability.py",
+        "state/content/reachability.py",
         "views/net/path.py",
         "views/sync/coverage.py",
         "views/sync/matrix.py",
