@@ -38,6 +38,13 @@ def test_start_up_imports_no_slow_package(arguments: list[str]) -> None:
         pytest.param(
             r"([(,=]|in|or|from|return) ?(missing_key_)?label_conflicts[(]", "key/creating/labels.py", id="labels"
         ),
+        pytest.param(r'"hsm[0-9]\w*[.]\w+"|[^b]"hsm[0-9]\w*"', "token/rules/hsm_types.py", id="HSM types"),
+        pytest.param(
+            r'"((EC )?P-[0-9]{3}|(EC )?secp[0-9]\w+|prime256v1|ecdsa-sha2-nistp[0-9]+|06052b8104\w+|06032b65\w+)"'
+            r'|(== |!= |in [(])"(Ed|X)25519"',
+            "agent/curves.py",
+            id="curves",
+        ),
         # The agent must list keys on hosts that have only the standard library.
         pytest.param(r"len[(].*[)] < 0x80|bytes[(][[].*len[(].*[]][)] [+]", "agent/object_reader.py", id="DER by hand"),
     ],

@@ -22,8 +22,8 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.mtls import NO_CERTIFICATE, HostTrust, MtlsEnforcement, MtlsPolicy
 from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.token.rules.hsm_types import type_named
 
-_TYPE_WITHOUT_MTLS = "hsm1.medium"
 _READ_ERRORS = (Conflict, Denied, Unreachable, UsageError)
 
 
@@ -48,7 +48,7 @@ class MtlsPolicies(Service):
 
         No login is used, so `is_enforced` may be None; `with_enforcement` fills it in.
         """
-        if cluster.hsm_type == _TYPE_WITHOUT_MTLS:
+        if not type_named(cluster.hsm_type).has_mtls:
             return MtlsPolicy(anchors=(), is_enforced=False)
         if policy := self.account.read_once(("trust anchors", cluster.cluster_id), partial(self._read_policy, cluster)):
             return policy
@@ -91,7 +91,7 @@ class MtlsPolicies(Service):
     def should_have_readable_anchors(self, cluster_id: str) -> bool:
         """Return whether a cluster can have trust anchors, and has an HSM from which to read them."""
         originals = [cluster for cluster in self.account.describe_clusters() if cluster.cluster_id == cluster_id]
-        return any(cluster.active_hsms and cluster.hsm_type != _TYPE_WITHOUT_MTLS for cluster in originals)
+        return any(cluster.active_hsms and type_named(cluster.hsm_type).has_mtls for cluster in originals)
 
     def judge_certificates(
         self, state: ClientState, cluster_id: str, anchors: Sequence[str] | None, new_path: str = ""

@@ -20,6 +20,10 @@ from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
+from hsmctl.agent.curves import (
+    EC_CURVES,
+    ED25519,
+)
 
 ReadPage = Callable[[list[int]], "list[dict[str, Any] | None]"]
 """A function that reads objects by their handles; None stands for an object that no longer exists."""
@@ -59,8 +63,6 @@ _CKK_EDWARDS = 0x40
 _CKK_ML_DSA = 0x4A
 CKK_CLOUDHSM_ML_DSA = 0x8000004A
 """UNCONFIRMED: the standard's number with the vendor bit, like CloudHSM's mechanisms."""
-_ED25519 = (bytes.fromhex("06032b6570"), b"\x13\x0cedwards25519")
-"""The curve's object identifier and its name."""
 _ED25519_INFO = bytes.fromhex("302a300506032b6570032100")
 """The DER prefix of an Ed25519 key in a SubjectPublicKeyInfo."""
 _FINGERPRINTS: Mapping[tuple[int | None, int | None], tuple[str, tuple[str, ...]]] = {
@@ -73,8 +75,8 @@ fingerprints of the same kind. `public` is the digest of a public value. `modulu
 and exponent, which do not prove its private value. Keys that are not listed here fall back to the kind
 `check-value`."""
 _CKR_OBJECT_HANDLE_INVALID = 0x082
-_BARE_POINTS = (57, 65, 97, 133)
-"""Lengths of uncompressed points on P-224, P-256 (and secp256k1), P-384 and P-521, without an OCTET STRING."""
+_BARE_POINTS = {1 + 2 * curve.size for curve in EC_CURVES.values()}
+"""Lengths of uncompressed points without an OCTET STRING."""
 _TOLERATED_RESULTS = (0x000, 0x011, 0x012, 0x013, 0x150, _CKR_OBJECT_HANDLE_INVALID)
 """The return values that concern only single attributes or one object, so that a listing goes on. They are CKR_OK,
 CKR_ATTRIBUTE_SENSITIVE, _TYPE_INVALID and _VALUE_INVALID, CKR_BUFFER_TOO_SMALL, and an invalid handle."""
@@ -328,7 +330,7 @@ def _classify(values: tuple[bytes | None, ...]) -> tuple[int | None, int | None,
         values: The raw class, key type, value length and EC parameters.
     """
     object_class, key_type, length = map(_decode_number, values[:3])
-    if values[3] in _ED25519:  # CloudHSM reports CKK_EC
+    if values[3] in (ED25519.oid, ED25519.printable_name):  # CloudHSM reports CKK_EC
         key_type = _CKK_EDWARDS
     elif key_type == CKK_CLOUDHSM_ML_DSA:
         key_type = _CKK_ML_DSA

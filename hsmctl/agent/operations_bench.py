@@ -14,8 +14,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import WORD, Refused, ckr_name
+from hsmctl.agent.curves import EC_CURVES, ED25519
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
-from hsmctl.agent.operations_create import CURVES, ED25519
 from hsmctl.agent.operations_mechanism import prepare_mechanism
 from hsmctl.agent.operations_token import bytes_argument
 
@@ -109,12 +109,12 @@ def _pair_parameters(kind: str, size: str) -> tuple[int, tuple[_TemplateEntry, .
     if kind == "rsa" and size.isdecimal():
         # CKM_RSA_PKCS_KEY_PAIR_GEN, with CKA_MODULUS_BITS and CKA_PUBLIC_EXPONENT.
         return 0x0000, (_TemplateEntry(0x121, bytes(WORD(int(size)))), _TemplateEntry(0x122, b"\x01\x00\x01"))
-    if kind == "ec" and size in CURVES:
+    if kind == "ec" and size in EC_CURVES:
         # CKM_EC_KEY_PAIR_GEN, with CKA_EC_PARAMS.
-        return 0x1040, (_TemplateEntry(0x180, CURVES[size]),)
+        return 0x1040, (_TemplateEntry(0x180, EC_CURVES[size].oid),)
     if kind == "ed25519":
         # CKM_EC_EDWARDS_KEY_PAIR_GEN, with CKA_EC_PARAMS.
-        return 0x1055, (_TemplateEntry(0x180, ED25519),)
+        return 0x1055, (_TemplateEntry(0x180, ED25519.printable_name),)
     raise Refused("CKR_ARGUMENTS_BAD", f"cannot measure a key of kind {kind} and size {size}")
 
 

@@ -18,6 +18,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.curves import (
+    EC_CURVES,
+    ED25519,
+    X25519,
+)
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA
 from hsmctl.agent.operations_mechanism import mechanism_named, offers, prepare_mechanism
@@ -39,20 +44,6 @@ if TYPE_CHECKING:
     import pkcs11
 
 T = TypeVar("T")
-CURVES: Mapping[str, bytes] = {
-    "P-256": bytes.fromhex("06082a8648ce3d030107"),
-    "P-224": bytes.fromhex("06052b81040021"),
-    "P-384": bytes.fromhex("06052b81040022"),
-    "P-521": bytes.fromhex("06052b81040023"),
-    "secp256k1": bytes.fromhex("06052b8104000a"),
-}
-"""CKA_EC_PARAMS, DER, by the curves' usual names."""
-ED25519 = bytes.fromhex("130c656477617264733235353139")
-"""The curve's name as a PrintableString, which SoftHSM and PKCS#11 3.0 accept."""
-_ED25519_OID = bytes.fromhex("06032b6570")
-"""The curve's object identifier (RFC 8410): the only form that openCryptoki accepts; PKCS#11 3.0 allows it too."""
-_X25519 = bytes.fromhex("06032b656e")
-"""The curve's object identifier (RFC 8410), which SoftHSM and PKCS#11 3.0 accept."""
 _OCTETS = b"\x04\x20"
 """The DER prefix of an OCTET STRING of 32 bytes."""
 _ML_DSA = {"ML-DSA-44": 1, "ML-DSA-65": 2, "ML-DSA-87": 3}
@@ -182,9 +173,9 @@ def _template_variants(original: Template) -> list[Template]:
     curve = original.get(Attribute.EC_PARAMS)
     point = original.get(Attribute.EC_POINT, b"")
     forms = [original]
-    if curve == ED25519:
-        forms.append({**original, Attribute.EC_PARAMS: _ED25519_OID})
-    if curve in (ED25519, _X25519) and point.startswith(_OCTETS):
+    if curve == ED25519.printable_name:
+        forms.append({**original, Attribute.EC_PARAMS: ED25519.oid})
+    if curve in (ED25519.printable_name, X25519.oid) and point.startswith(_OCTETS):
         forms.append({**forms[-1], Attribute.EC_POINT: point[len(_OCTETS) :]})
     return forms
 
@@ -240,7 +231,7 @@ def _int_argument(args: Mapping[str, Any], name: str) -> int:
 def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[Any, ...]:
     """Generate a secret key or a pair, and return `(secret,)` or `(public, private)`.
 
-    `size` is the number of bits for the kinds `aes`, `generic` and `rsa`, a name in `CURVES` for `ec`, and a name in
+    `size` is the number of bits for the kinds `aes`, `generic` and `rsa`, a name in `EC_CURVES` for `ec`, and a name in
     `_ML_DSA` for `ml-dsa`. The kinds `ed25519` and `x25519` ignore it.
 
     If the request has `attributes`, only the uses in them are on. Otherwise the key gets the default uses of its type,
@@ -261,8 +252,8 @@ def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple
         return (session.generate_key(KeyType.GENERIC_SECRET, int(size), template=secret, store=True, **options),)
     if kind == "rsa" and size.isdecimal():
         return session.generate_keypair(KeyType.RSA, int(size), **pair_options)
-    if kind == "ec" and size in CURVES:
-        return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: CURVES[size]}, pair_options)
+    if kind == "ec" and size in EC_CURVES:
+        return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: EC_CURVES[size].oid}, pair_options)
     if kind == "ed25519":
         return generate_ed25519(session, pair_options)
     if kind == "x25519":
@@ -305,8 +296,8 @@ def generate_ed25519(session: pkcs11.Session, pair: Mapping[str, Any]) -> tuple[
     from pkcs11 import Attribute, KeyType
 
     if offers(session, "CLOUDHSM_EDDSA") and not offers(session, "EC_EDWARDS_KEY_PAIR_GEN"):
-        return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: _ED25519_OID}, pair)
-    domain: Template = {Attribute.EC_PARAMS: ED25519}
+        return _generate_on_curve(session, KeyType.EC, {Attribute.EC_PARAMS: ED25519.oid}, pair)
+    domain: Template = {Attribute.EC_PARAMS: ED25519.printable_name}
     return create_in_any_form(
         domain, lambda curve_template: _generate_on_curve(session, KeyType.EC_EDWARDS, curve_template, pair)
     )
@@ -338,7 +329,7 @@ def _generate_x25519(session: pkcs11.Session, pair_options: Mapping[str, Any]) -
     key_type = KeyType(MONTGOMERY) if has_standard else KeyType.EC_EDWARDS
     mechanism = standard if has_standard else mechanism_named("EC_EDWARDS_KEY_PAIR_GEN")
     options = {"capabilities": MechanismFlag.DERIVE, **pair_options, "mechanism": mechanism}
-    return _generate_on_curve(session, key_type, {Attribute.EC_PARAMS: _X25519}, options)
+    return _generate_on_curve(session, key_type, {Attribute.EC_PARAMS: X25519.oid}, options)
 
 
 def _generate_on_curve(

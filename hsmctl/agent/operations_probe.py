@@ -12,8 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.curves import (
+    EC_CURVES,
+    ED25519,
+)
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
-from hsmctl.agent.operations_create import CURVES, absent_uses, derived_defaults, generate_ed25519
+from hsmctl.agent.operations_create import absent_uses, derived_defaults, generate_ed25519
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism
 from hsmctl.agent.operations_token import ckr_of, open_session
 from hsmctl.agent.operations_use import use_key, verify_with
@@ -76,7 +80,7 @@ def _attempts(module: Module, token: pkcs11.Session) -> Iterator[Try]:
     yield from _aes_attempts(module, token)
     yield from _hmac_attempts(token)
     yield from _rsa_attempts(module, token)
-    for curve in CURVES:
+    for curve in EC_CURVES:
         yield from _curve_attempts(token, curve)
     yield from _ed25519_attempts(token)
 
@@ -155,7 +159,7 @@ def _curve_attempts(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     from pkcs11 import Attribute, KeyType
 
     def make() -> Any:  # noqa: ANN401 - python-pkcs11's pair
-        parameters = token.create_domain_parameters(KeyType.EC, {Attribute.EC_PARAMS: CURVES[curve]}, local=True)
+        parameters = token.create_domain_parameters(KeyType.EC, {Attribute.EC_PARAMS: EC_CURVES[curve].oid}, local=True)
         return parameters.generate_keypair()
 
     pair, attempt = _try_generate(make)
@@ -163,7 +167,11 @@ def _curve_attempts(token: pkcs11.Session, curve: str) -> Iterator[Try]:
     if pair is None:
         return
     public, private = pair
-    yield "ECDSA", curve, lambda: _can_sign(private, public, {"name": "ECDSA"}, ecdsa_input(_DATA, CURVES[curve].hex()))
+    yield (
+        "ECDSA",
+        curve,
+        lambda: _can_sign(private, public, {"name": "ECDSA"}, ecdsa_input(_DATA, EC_CURVES[curve].oid.hex())),
+    )
     point = public[Attribute.EC_POINT].hex()
     yield "ECDH1_DERIVE", curve, lambda: _can_derive(private, point)
 
@@ -174,7 +182,7 @@ def _ed25519_attempts(token: pkcs11.Session) -> Iterator[Try]:
         return _can_sign(private, public, {"name": name})
 
     yield from (
-        (name, "Ed25519", partial(attempt, name)) for name in ("EDDSA", "CLOUDHSM_EDDSA") if offers(token, name)
+        (name, ED25519.name, partial(attempt, name)) for name in ("EDDSA", "CLOUDHSM_EDDSA") if offers(token, name)
     )
 
 

@@ -23,6 +23,10 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.curves import (
+    NAMES_BY_PARAMS,
+    curve_named,
+)
 from hsmctl.agent.inventory import Listing, Module, ModuleSession
 from hsmctl.agent.object_reader import BITS
 
@@ -82,9 +86,9 @@ def challenge(nonce: bytes, name: Name) -> bytes:
 
 def ecdsa_input(digest: bytes, ec_params: str | None) -> bytes:
     """Return the digest to sign; for P-384 and P-521 it is hashed again, as FIPS mode refuses 32 bytes there."""
-    stronger_hash = {"06052b81040022": "sha384", "06052b81040023": "sha512"}.get(ec_params or "")  # P-384, P-521
-    if stronger_hash:
-        return hashlib.new(stronger_hash, digest).digest()
+    hash_name = curve_named(NAMES_BY_PARAMS.get(ec_params or "")).hash
+    if hash_name != "sha256":
+        return hashlib.new(hash_name, digest).digest()
     return digest
 
 

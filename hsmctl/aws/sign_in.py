@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from threading import RLock, local
 from typing import Any, TypeVar
 
+from botocore import __version__ as botocore_version
 from botocore import exceptions as boto
 from botocore.credentials import Credentials, ReadOnlyCredentials, RefreshableCredentials
 from botocore.session import Session
@@ -185,6 +186,13 @@ class SignIn(Credentials):
         self._chain = chain_of(session)
         roles = session.get_component("credential_provider").get_provider("assume-role")
         roles.cache = self._roles
+        # Only the provider's constructor takes a prompter in public, and botocore calls that itself.
+        if self._chain.needs_mfa and not hasattr(roles, "_prompter"):
+            raise UsageError(
+                "cannot ask for the MFA code",
+                f"hsmctl does not support the MFA prompt of botocore {botocore_version}",
+                "update hsmctl, or install an earlier botocore",
+            )
         roles._prompter = self._mfa_code
         # With MFA the work stays on this thread, where the code is typed.
         credentials = (

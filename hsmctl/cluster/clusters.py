@@ -47,6 +47,7 @@ from hsmctl.cluster.section_changes import SectionChanges
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.password.history import ReplacedPasswords
+from hsmctl.token.rules.hsm_types import type_named
 
 _MIGRATION_TIME_PER_HSM = timedelta(minutes=30)
 """How long the migration takes for each HSM (user guide, hsm1-to-hsm2-migration)."""
@@ -255,7 +256,7 @@ class Clusters(Service):
             raise Conflict(
                 f"{name} is already {hsm_type}", "there is nothing to do", Command("cluster show", cluster=name)
             )
-        is_rollback = hsm_type == "hsm1.medium"
+        is_rollback = type_named(hsm_type).is_superseded
         if is_rollback and (cluster.rollback_until is None or cluster.rollback_until <= self.clock.now()):
             why = "AWS offers no rollback"
             if cluster.rollback_until:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE
+
 LAB_NETWORKS = ("same-vpc", "peering", "tgw", "vpn", "dx", "client-vpn", "all")
 """The kinds of connection between the lab's client host and the HSMs."""
 
@@ -19,7 +21,7 @@ class LabOptions:
 
     hsms: int = 3
     zones: int = 3
-    hsm_type: str = "hsm2m.medium"
+    hsm_type: str = CURRENT_TYPE.name
     delay: float = 0.0
     """Seconds each state transition of the emulated service takes."""
     seed_keys: int = 200

@@ -90,6 +90,7 @@ from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earli
 from hsmctl.sync.rules.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.situation import Situation, earlier_actions
 from hsmctl.sync.second_listing import CopyWait, has_just_deleted_key
+from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
 if TYPE_CHECKING:
@@ -100,7 +101,6 @@ _logger = logging.getLogger(__name__)
 _LOG_PERIOD = timedelta(hours=24)
 """The period in which audit logs are searched for changes that an HSM missed."""
 _METRICS = (KEY_METRIC, USER_METRIC)
-_TYPE_WITHOUT_MTLS = "hsm1.medium"
 _SOURCES = {EvidenceLevel.CONTROL: "CloudWatch", EvidenceLevel.HOST: "the client host"}
 """The name of the source behind each level, for time-out messages."""
 _RESERVED_SECONDS = 2.0
@@ -554,7 +554,7 @@ class EvidenceChecks(Service):
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
         )
-        has_anchors = cluster.hsm_type != _TYPE_WITHOUT_MTLS
+        has_anchors = type_named(cluster.hsm_type).has_mtls
         try:
             with self.connection.console.open(cluster.cluster_id, None) as console:
                 evidence = self._add_host_report(evidence, console, anchors=has_anchors)
@@ -611,7 +611,7 @@ class EvidenceChecks(Service):
         try:
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
-                evidence = self._add_host_report(evidence, console, anchors=evidence.hsm_type != _TYPE_WITHOUT_MTLS)
+                evidence = self._add_host_report(evidence, console, anchors=type_named(evidence.hsm_type).has_mtls)
                 if EvidenceLevel.LOGIN not in levels:
                     return _count_hsms_again(evidence, console)
                 entry = console.configuration().entry_for(evidence.cluster_id)
@@ -648,7 +648,7 @@ class EvidenceChecks(Service):
 
         def read_enforcement(session: CliSession) -> None:
             nonlocal enforcement
-            if evidence.hsm_type != _TYPE_WITHOUT_MTLS and not enforcement:
+            if type_named(evidence.hsm_type).has_mtls and not enforcement:
                 enforcement = session.enforcement()
 
         listing_deadline = None

@@ -17,9 +17,9 @@ from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 from hsmctl.agent import inventory
 from hsmctl.agent.ckr import Refused, ckr_name
 from hsmctl.agent.conversation import Conversation
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.agent.inventory import Module
 from hsmctl.agent.operations import OPERATIONS
-from hsmctl.agent.operations_create import CURVES
 from hsmctl.agent.operations_token import open_session
 
 
@@ -58,11 +58,11 @@ def test_both_halves_of_an_rsa_pair_have_the_same_digest(asking: Asking) -> None
     assert "private" in flags_of(public)
 
 
-@pytest.mark.parametrize("curve", CURVES)
+@pytest.mark.parametrize("curve", EC_CURVES)
 def test_only_the_public_half_of_an_ec_pair_has_a_fingerprint(asking: Asking, curve: str) -> None:
     public, private = asking.generate("ec", curve, b"sign")
 
-    assert public["ec_params"] == private["ec_params"] == CURVES[curve].hex()
+    assert public["ec_params"] == private["ec_params"] == EC_CURVES[curve].oid.hex()
     assert public["material"]["kind"] == "public"
     assert private["material"] is None
 

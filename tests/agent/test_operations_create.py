@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from pkcs11 import Attribute, PKCS11Error
 
-from hsmctl.agent.operations_create import ED25519, create_in_any_form
+from hsmctl.agent.operations_create import create_in_any_form
 
+ED25519 = b"\x13\x0cedwards25519"
 OID, X25519, POINT = bytes.fromhex("06032b6570"), bytes.fromhex("06032b656e"), bytes(range(32))
 OCTETS = b"\x04\x20" + POINT
 

@@ -17,8 +17,8 @@ from pkcs11.types import EncryptMixin
 from support.token.softhsm_token import MODULE, PASSWORD, USER
 
 from hsmctl.agent.ckr import Refused
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.agent.inventory import Module
-from hsmctl.agent.operations_create import CURVES
 from hsmctl.agent.operations_token import open_session
 from hsmctl.agent.proof import challenge, prove
 from hsmctl.base.evidence import Ok
@@ -78,7 +78,7 @@ PROVABLE: Mapping[str, tuple[Make, str]] = {
     "generic secret": (secret(KeyType.GENERIC_SECRET, 256, "SIGN"), "sign 0x251"),
     "RSA": (rsa("SIGN", "DECRYPT"), "sign 0x40"),
     "RSA that decrypts": (rsa("DECRYPT", "UNWRAP"), "decrypt 0x9"),
-    **{name: (curve(params, "SIGN", "DERIVE"), "sign 0x1041") for name, params in CURVES.items()},
+    **{name: (curve(known.oid, "SIGN", "DERIVE"), "sign 0x1041") for name, known in EC_CURVES.items()},
     "Ed25519": (curve(ED25519, "SIGN", key_type=KeyType.EC_EDWARDS), "sign 0x1057"),
 }
 UNPROVABLE: Mapping[str, tuple[Make, str]] = {
@@ -87,7 +87,7 @@ UNPROVABLE: Mapping[str, tuple[Make, str]] = {
     "secret for nothing": (secret(KeyType.GENERIC_SECRET, 256), "it has no permitted uses"),
     "RSA that unwraps": (rsa("UNWRAP"), "it can only unwrap"),
     "RSA that asks for the PIN": (rsa("SIGN", ALWAYS_AUTHENTICATE=True), "it asks for the PIN at every use"),
-    "EC that derives": (curve(CURVES["P-256"], "DERIVE"), "it can only derive"),
+    "EC that derives": (curve(EC_CURVES["P-256"].oid, "DERIVE"), "it can only derive"),
 }
 
 
@@ -205,19 +205,19 @@ def test_an_unproven_key_has_a_reason(original: Token, clone: Token, make: Make,
 
 
 def test_an_ec_key_can_be_verified_with_another_replicas_public_key(original: Token, clone: Token) -> None:
-    original.make(curve(CURVES["P-256"], "SIGN"))
+    original.make(curve(EC_CURVES["P-256"].oid, "SIGN"))
     clone.copy(original)
     clone.forget_public_halves()
     assert row(original, clone).cells == (Cell.PROVED, Cell.PROVED)
 
     clone.clear()
-    clone.make(curve(CURVES["P-256"], "SIGN"))
+    clone.make(curve(EC_CURVES["P-256"].oid, "SIGN"))
     clone.forget_public_halves()
     assert row(original, clone).cells == (Cell.DIFFERENT, Cell.DIFFERENT)
 
 
 def test_an_ec_key_without_any_public_key_is_unproven(original: Token, clone: Token) -> None:
-    original.make(curve(CURVES["P-384"], "SIGN"))
+    original.make(curve(EC_CURVES["P-384"].oid, "SIGN"))
     original.forget_public_halves()
     clone.copy(original)
     found = row(original, clone)
@@ -283,7 +283,7 @@ def test_only_requested_keys_are_used_and_no_faster_than_allowed(original: Token
 
 
 def test_an_empty_selection_uses_no_key(original: Token) -> None:
-    for make in (secret(KeyType.AES, 256, "ENCRYPT"), rsa("SIGN"), curve(CURVES["P-256"], "SIGN")):
+    for make in (secret(KeyType.AES, 256, "ENCRYPT"), rsa("SIGN"), curve(EC_CURVES["P-256"].oid, "SIGN")):
         original.make(make)
     watched, used = watch()
     (batch,) = prove(watched, original.session, {"nonce": NONCE.hex(), "only": []})

@@ -14,11 +14,14 @@ from pathlib import Path
 
 import pytest
 from botocore.exceptions import ClientError
+from botocore.session import Session
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, PROXIED_HOST, self_signed, sign_in_server
 
 from hsmctl.aws.errors import aws_errors
 from hsmctl.aws.mfa_codes import MFA_CODES
+from hsmctl.aws.role_cache import RoleCache
 from hsmctl.aws.session import Aws
+from hsmctl.aws.sign_in import SignIn
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.secret import Secret
@@ -117,6 +120,22 @@ def test_one_code_serves_all_threads_sessions_and_roles_of_a_chain(server, home)
     assert server.assumed == [("USER", "ops"), ("ops", "hsm")]
     assert set(server.keys) == {"hsm"}
     assert [file.stat().st_mode & 0o777 for file in (home / ".aws/cli/cache").iterdir()] == [0o600, 0o600]
+
+
+def sign_in_without_prompter(profile):
+    session = Session(profile=profile)
+    del session.get_component("credential_provider").get_provider("assume-role")._prompter
+    return SignIn(lambda: session, Typist(), RoleCache())
+
+
+def test_mfa_is_refused_if_botocore_no_longer_takes_our_prompt(server, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL", server.url)
+    with pytest.raises(UsageError, match="does not support the MFA prompt of botocore"):
+        sign_in_without_prompter("chained").get_frozen_credentials()
+
+
+def test_a_profile_without_mfa_needs_no_prompt_of_botocore():
+    assert sign_in_without_prompter("user").get_frozen_credentials().access_key == "USER"
 
 
 def test_hsmctl_and_the_aws_cli_use_each_others_login(server, home, monkeypatch):

@@ -13,6 +13,10 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from hsmctl.agent.curves import (
+    CA_CURVE_NAMES,
+    curve_named,
+)
 from hsmctl.base.certificate_signatures import (
     is_authority,
     is_issued_by,
@@ -27,7 +31,6 @@ from hsmctl.base.pem import read_certificates
 from hsmctl.host.rules.client_check import MOST_SKEW
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED, MAX_ANCHOR_BYTES
 
-_CURVES = (ec.SECP256R1, ec.SECP384R1, ec.SECP521R1)
 _RSA_BITS = (2048, 3072, 4096)
 """The RSA key sizes that CloudHSM accepts for a trust anchor (user guide, getting started with mTLS)."""
 
@@ -155,8 +158,8 @@ def _check_key(certificate: x509.Certificate, path: str) -> None:
     """Refuse a key that CloudHSM does not accept."""
     key = certificate.public_key()
     is_allowed_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _RSA_BITS
-    is_allowed_ec = isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, _CURVES)
+    is_allowed_ec = isinstance(key, ec.EllipticCurvePublicKey) and curve_named(key.curve.name).suits_cloudhsm_ca
     if not is_allowed_rsa and not is_allowed_ec:
         raise UsageError(
-            path, "CloudHSM accepts EC P-256, P-384, P-521 and RSA 2048, 3072, 4096", "use a CA with such a key"
+            path, f"CloudHSM accepts EC {CA_CURVE_NAMES} and RSA 2048, 3072, 4096", "use a CA with such a key"
         )

@@ -36,6 +36,7 @@ from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 from hsmctl.token.rules.key import ObjectClass
 
 _USER_LIST = "user list"
@@ -186,7 +187,8 @@ class CliAssumptions:
         version = re.search(r"\d{1,2}\.\d{1,3}\.\d{1,3}", versions)
         if version is None:
             return not_tested("the version of cloudhsm-cli could not be read", _CLIENT_CHECK)
-        level, says = judge_release(version[0], "hsm2m.medium" if "hsm2" in self._cluster.hsm_type else "")
+        is_current = type_named(self._cluster.hsm_type).is_current_generation
+        level, says = judge_release(version[0], CURRENT_TYPE.name if is_current else "")
         return Tested(level, f"cloudhsm-cli {says}", "" if level is FindingLevel.OK else "update the Client SDK")
 
     def _test_answers(self) -> Tested:
@@ -204,7 +206,7 @@ class CliAssumptions:
                 console.users,
                 console.quorum,
             ]
-            if self._cluster.hsm_type.startswith("hsm2"):
+            if type_named(self._cluster.hsm_type).is_current_generation:
                 reads.append(console.anchors)
             for read in reads:
                 try:

@@ -23,6 +23,7 @@ from hsmctl.cli.view import Case, MonitoringResult, Page, View
 from hsmctl.cluster.backups import BackupDetails, Backups
 from hsmctl.cluster.rules.backup import BackupAge, Freshness, new_backup_fix
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE
 
 _MARK_AND_LEVEL: Mapping[str, tuple[Mark, NagiosState]] = {
     Freshness.FRESH: (Mark.REPORTED, NagiosState.OK),
@@ -119,7 +120,7 @@ def inspection_document(inspection: BackupDetails) -> BackupInspected:
         sharing_unknown=inspection.sharing_unknown,
         spare=inspection.deletable.holds,
         why=inspection.deletable.why,
-        restores_to=(f"hsm2m.medium {backup.mode or 'FIPS'}",),
+        restores_to=(f"{CURRENT_TYPE.name} {backup.mode or 'FIPS'}",),
     )
 
 

@@ -19,6 +19,10 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
+from hsmctl.agent.curves import (
+    CA_CURVE_NAMES,
+    curve_named,
+)
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.certificate_signatures import (
     extensions_fault,
@@ -50,7 +54,6 @@ MAX_CHAIN_CERTIFICATES = 4
 MAX_CHAIN_BYTES = 16 * 1024
 MAX_CERTIFICATE_BYTES = 8 * 1024
 KMS_LIMIT = 5000
-_CURVES = ("secp256r1", "secp384r1", "secp521r1")
 _BITS = (2048, 3072, 4096)
 _HASHES = ("sha224", "sha256", "sha384", "sha512")
 
@@ -255,11 +258,9 @@ def _check_authority(authority: x509.Certificate) -> None:
 
     key = authority.public_key()
     is_accepted_rsa = isinstance(key, rsa.RSAPublicKey) and key.key_size in _BITS
-    is_accepted_ec = isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _CURVES
+    is_accepted_ec = isinstance(key, ec.EllipticCurvePublicKey) and curve_named(key.curve.name).suits_cloudhsm_ca
     if not is_accepted_rsa and not is_accepted_ec:
-        raise _refusal(
-            f"the key of {_subject_name(authority)} is neither RSA 2048, 3072, 4096 nor EC P-256, P-384, P-521"
-        )
+        raise _refusal(f"the key of {_subject_name(authority)} is neither RSA 2048, 3072, 4096 nor EC {CA_CURVE_NAMES}")
     if fault := extensions_fault(authority):
         raise _refusal(fault)
     try:

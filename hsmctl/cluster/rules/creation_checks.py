@@ -15,8 +15,9 @@ from hsmctl.base.command import AwsCommand, OptionAdvice, waive
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
-HSM_TYPE = "hsm2m.medium"
+HSM_TYPE = CURRENT_TYPE.name
 MODES = ("FIPS", "NON_FIPS")
 NETWORK_TYPES = ("IPV4", "DUALSTACK")
 RETENTION_DAYS = range(7, 380)
@@ -57,8 +58,8 @@ def check_options(hsm_type: str, mode: str, subnets: Sequence[str], days: int | 
     Raises:
         UsageError: the HSM type cannot be created, the mode or retention is invalid, or the number of subnets is.
     """
-    if hsm_type == "hsm1.medium":
-        raise UsageError(hsm_type, "AWS stopped creating clusters of this type in April 2025", f"--type {HSM_TYPE}")
+    if month := type_named(hsm_type).not_created_since:
+        raise UsageError(hsm_type, f"AWS stopped creating clusters of this type in {month}", f"--type {HSM_TYPE}")
     if mode not in MODES:
         raise UsageError(f"mode {mode}", f"the mode must be {' or '.join(MODES)}", "--mode FIPS")
     if not 1 <= len(subnets) <= MAX_SUBNETS:

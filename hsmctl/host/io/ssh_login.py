@@ -29,6 +29,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from paramiko.agent import AgentKey, AgentSSH
 from paramiko.pkey import PublicBlob
 
+from hsmctl.agent.curves import (
+    curve_named,
+)
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
 from hsmctl.base.text_format import printable, shell_word, shorten
@@ -286,7 +289,7 @@ def _load_private_key(file: Path) -> paramiko.PKey:
         key = serialization.load_pem_private_key(content, None)
     if isinstance(key, rsa.RSAPrivateKey):
         return paramiko.RSAKey(key=key)
-    if isinstance(key, ec.EllipticCurvePrivateKey) and key.curve.name in ("secp256r1", "secp384r1", "secp521r1"):
+    if isinstance(key, ec.EllipticCurvePrivateKey) and curve_named(key.curve.name).ssh_name:
         return paramiko.ECDSAKey(vals=(key, key.public_key()))
     if isinstance(key, ed25519.Ed25519PrivateKey):
         pem = key.private_bytes(

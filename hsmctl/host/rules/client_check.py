@@ -20,9 +20,9 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.text_format import shell_word
 from hsmctl.host.rules.probe import PORTS
+from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.replica import LIBRARY_FILE
 
-_FIRST_FOR_HSM2 = (5, 9)
 _OLDEST_SUPPORTED = (5, 15)
 """AWS supports the newest minor release and the three before it; 5.18 is the newest that hsmctl knows."""
 _FAULTY = {(5, 17, 0), (5, 17, 1)}
@@ -36,8 +36,10 @@ def judge_release(version: str, hsm_type: str, component: str = "cli") -> tuple[
         return FindingLevel.WARN, f"{version} is not a known version"
     if numbers[0] < 5:
         return FindingLevel.BAD, f"{version}: Client SDK 3 is no longer supported"
-    if hsm_type.startswith("hsm2") and numbers[:2] < _FIRST_FOR_HSM2:
-        return FindingLevel.BAD, f"{version} cannot connect to {hsm_type}, which needs 5.9 or later"
+    oldest_sdk = type_named(hsm_type).oldest_sdk
+    if numbers < oldest_sdk:
+        needed = ".".join(map(str, oldest_sdk))
+        return FindingLevel.BAD, f"{version} cannot connect to {hsm_type}, which needs {needed} or later"
     if component == "openssl-provider" and (5, 17, 0) <= numbers <= (5, 18, 0):
         fault = "can make a worker of NGINX or HAProxy fail every handshake, above all after an HSM is replaced"
         return FindingLevel.WARN, f"{version} {fault}; fixed in 5.18.1"

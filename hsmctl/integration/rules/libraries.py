@@ -10,9 +10,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+)
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.integration.rules.host import HostSoftware, version_of
 from hsmctl.integration.rules.integration import OPENSSL_SERVERS, HsmLibrary, Integration, Product
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 _RSA_ALGORITHMS = ("RSA-2048", "RSA-3072", "RSA-4096")
 _JAVA_PRODUCTS = (Product.TOMCAT, Product.JAVA)
@@ -30,7 +34,7 @@ class LibraryNeeds:
     """The component of Client SDK 5 whose configuration it uses."""
     openssl: str = ""
     """The oldest supported version of OpenSSL; empty if OpenSSL is not needed."""
-    algorithms: tuple[str, ...] = ("RSA", "EC P-256", "EC P-384", "EC P-521")
+    algorithms: tuple[str, ...] = ("RSA", *(curve.algorithm for curve in EC_CURVES.values() if curve.suits_tls_server))
     """The prefixes of the names of the supported key algorithms."""
 
     @property
@@ -53,7 +57,10 @@ NEEDS: Mapping[HsmLibrary, LibraryNeeds] = {
         file="*/libcloudhsm_openssl_engine.so",
         component="dyn",
         openssl="1.1.1",
-        algorithms=(*_RSA_ALGORITHMS, "EC P-256", "EC P-384"),
+        algorithms=(
+            *_RSA_ALGORITHMS,
+            *(curve.algorithm for curve in EC_CURVES.values() if curve.suits_cloudhsm_engine),
+        ),
     ),
     HsmLibrary.CLOUDHSM_JCE: LibraryNeeds(
         products=_JAVA_PRODUCTS,
@@ -120,8 +127,8 @@ def _missing_requirement(library: HsmLibrary, product: Product, software: HostSo
     needs = NEEDS[library]
     if version_of(software.openssl) < version_of(needs.openssl):
         return f"OpenSSL {needs.openssl} or later (found: {software.openssl or 'no command openssl'})"
-    if library is HsmLibrary.CLOUDHSM_PROVIDER and hsm_type.startswith("hsm1"):
-        return f"an hsm2m.medium cluster (found: {hsm_type})"
+    if library is HsmLibrary.CLOUDHSM_PROVIDER and not type_named(hsm_type).works_with_openssl_provider:
+        return f"an {CURRENT_TYPE.name} cluster (found: {hsm_type})"
     if product is Product.HAPROXY and version_of(software.haproxy) < (2, 6):
         return f"HAProxy 2.6 or later (found: {software.haproxy or 'no command haproxy'})"
     if product in _JAVA_PRODUCTS and not software.java_providers:

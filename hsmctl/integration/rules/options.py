@@ -10,6 +10,10 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from hsmctl.agent.curves import (
+    P256,
+    P384,
+)
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import printable, short_label
@@ -19,8 +23,8 @@ KEY_TYPES = {
     "rsa": "RSA-2048",
     "rsa-3072": "RSA-3072",
     "rsa-4096": "RSA-4096",
-    "ec": "EC P-256",
-    "ec-p384": "EC P-384",
+    "ec": P256.algorithm,
+    "ec-p384": P384.algorithm,
 }
 """The algorithm for each value of --generate; every library supports them."""
 _DNS_NAME = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}"

@@ -19,6 +19,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from hsmctl.agent.curves import (
+    X25519,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.polling import Wait
@@ -639,7 +642,7 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
     Raises:
         Conflict: hsmctl cannot create a key of this type or size.
     """
-    kind = KeyKind.X25519 if key.curve == "X25519" else _KINDS.get(key.key_type)
+    kind = KeyKind.X25519 if key.curve == X25519.name else _KINDS.get(key.key_type)
     size = key.curve or str(key.bits or "")
     if kind in (KeyKind.AES, KeyKind.GENERIC) and not size:  # SoftHSM shows no length of an unwrapped key
         size = SIZES[kind][0]

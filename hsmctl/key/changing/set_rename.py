@@ -35,6 +35,7 @@ from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY
 from hsmctl.key.rules.lost_uses import what_stops
 from hsmctl.token.replicas import NoLibrary
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_pairs import other_halves
@@ -84,8 +85,8 @@ class KeyAttributes(Service):
             self.use(AttributeSteps).check_changeable(scope)
         if isinstance(key_id := wanted.get("id"), bytes):
             self._check_new_id(scope, key_id, selected, keys)
-        if "extractable" in differing_values(selected[0], wanted) and self._is_hsm1(scope):
-            why = "only hsm2m.medium clusters can change extractable"
+        if "extractable" in differing_values(selected[0], wanted) and self._has_fixed_attributes(scope):
+            why = f"only {CURRENT_TYPE.name} clusters can change extractable"
             raise Conflict(f"cannot change {count_or_name(selected)}", why, "leave it out, or create a new key")
         name_for = plan_names(keys)
         if len(selected) > 1:
@@ -155,15 +156,17 @@ class KeyAttributes(Service):
             for report in self.use(ChangePlanning).reports(replica, [*values_by_key], seconds)
         )
 
-    def _is_hsm1(self, scope: ChangeScope) -> bool:
-        return bool(scope.cluster_id and self.account.cluster(scope.cluster_id).hsm_type == "hsm1.medium")
+    def _has_fixed_attributes(self, scope: ChangeScope) -> bool:
+        if not scope.cluster_id:
+            return False
+        return not type_named(self.account.cluster(scope.cluster_id).hsm_type).changes_id_and_extractable
 
     def _check_new_id(self, scope: ChangeScope, key_id: bytes, selected: Sequence[Key], keys: Sequence[Key]) -> None:
         """Refuse an id if the cluster cannot change ids, or if an unrelated key already has it."""
         what = f"cannot set the id of {count_or_name(selected)}"
-        if self._is_hsm1(scope):
+        if self._has_fixed_attributes(scope):
             fix = "create a new key, and give it the id with --id"
-            raise UsageError(what, "only hsm2m.medium clusters can change an id", fix)
+            raise UsageError(what, f"only {CURRENT_TYPE.name} clusters can change an id", fix)
         if selected[0].identity.object_class is ObjectClass.CERTIFICATE:  # it is meant to have its key's id
             return
         for key in _other_keys(selected, keys):

@@ -9,6 +9,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
+from hsmctl.agent.curves import (
+    ED25519,
+)
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session
@@ -179,7 +182,7 @@ def _tried_row(facts: TokenFacts, tried: Tried) -> TriedRow:
     if ended not in ("ok", "wrong") and (return_value := explain(ended)):
         ended = return_value.name
         meaning = return_value.says
-    expected = facts.is_cloudhsm and (tried.on, tried.ended) == ("Ed25519", "CKR_ATTRIBUTE_VALUE_INVALID")
+    expected = facts.is_cloudhsm and (tried.on, tried.ended) == (ED25519.name, "CKR_ATTRIBUTE_VALUE_INVALID")
     return TriedRow(
         mechanism=tried.mechanism,
         key=tried.on,

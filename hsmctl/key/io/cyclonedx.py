@@ -27,6 +27,9 @@ from cyclonedx.output import make_outputter
 from cyclonedx.schema import OutputFormat, SchemaVersion
 
 from hsmctl import __version__
+from hsmctl.agent.curves import (
+    curve_named,
+)
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 
@@ -106,7 +109,7 @@ def _primitive(key: Key) -> str:
     """Return CycloneDX's primitive for a key. Some tokens list X25519 keys as Edwards keys, but they cannot sign."""
     if key.key_type == "GENERIC" or key.key_type.endswith("HMAC"):
         return "mac"
-    if key.curve == "X25519":
+    if not curve_named(key.curve).signs:
         return "key-agree"
     return _PRIMITIVES.get(key.key_type, "unknown")
 

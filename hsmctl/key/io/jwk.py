@@ -17,6 +17,13 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.agent.curves import (
+    CURVES,
+    EC_CURVES,
+    ED25519,
+    X25519,
+    curve_named,
+)
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64
@@ -24,7 +31,8 @@ from hsmctl.base.text_file import lookalike
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.typed_json import JsonMismatch, read_as, read_member
 from hsmctl.key.io.key_parsing import import_private, import_public, parse_secret
-from hsmctl.key.io.public_keys import EC_CURVES, EC_NAMES, PublicKey, number_bytes
+from hsmctl.key.io.public_keys import PublicKey, number_bytes
+from hsmctl.token.io.ecdsa import elliptic_curve
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_purpose import Purpose
 
@@ -33,24 +41,18 @@ _Pair = (
     | tuple[type[x25519.X25519PrivateKey], type[x25519.X25519PublicKey]]
 )
 _OKP_KEY_CLASSES: Mapping[str, _Pair] = {
-    "Ed25519": (ed25519.Ed25519PrivateKey, ed25519.Ed25519PublicKey),
-    "X25519": (x25519.X25519PrivateKey, x25519.X25519PublicKey),
+    ED25519.name: (ed25519.Ed25519PrivateKey, ed25519.Ed25519PublicKey),
+    X25519.name: (x25519.X25519PrivateKey, x25519.X25519PublicKey),
 }
-_JWK_CURVES = ("P-256", "P-384", "P-521", "secp256k1")
+_JWK_CURVES = [name for name, curve in EC_CURVES.items() if curve.jose_signature]
 _SIGNING = {
     "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
-    "P-256": ("ES256",),
-    "P-384": ("ES384",),
-    "P-521": ("ES512",),
-    "secp256k1": ("ES256K",),
-    "Ed25519": ("EdDSA",),
+    **{name: (curve.jose_signature,) for name, curve in CURVES.items() if curve.jose_signature},
 }
 """The values of `alg` for signatures, by curve or key type; the first is the default."""
 _ENCRYPTING = {
     "RSA": ("RSA-OAEP-256", "RSA-OAEP"),
-    **dict.fromkeys(
-        ("P-256", "P-384", "P-521", "secp256k1", "X25519"), ("ECDH-ES", "ECDH-ES+A128KW", "ECDH-ES+A256KW")
-    ),
+    **{name: ("ECDH-ES", "ECDH-ES+A128KW", "ECDH-ES+A256KW") for name, curve in CURVES.items() if curve.has_jose_ecdh},
 }
 """The values of `alg` for encryption, by curve or key type; the first is the default."""
 
@@ -166,9 +168,9 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
             "e": _encode_base64url(number_bytes(numbers.e)),
         }
     if isinstance(public, ed25519.Ed25519PublicKey | x25519.X25519PublicKey):
-        curve = "Ed25519" if isinstance(public, ed25519.Ed25519PublicKey) else "X25519"
+        curve = ED25519.name if isinstance(public, ed25519.Ed25519PublicKey) else X25519.name
         return {"kty": "OKP", "crv": curve, "x": _encode_base64url(public.public_bytes(Encoding.Raw, PublicFormat.Raw))}
-    name = EC_NAMES[public.curve.name]
+    name = curve_named(public.curve.name).name
     if name not in _JWK_CURVES:
         raise UsageError(
             f"cannot write a {name} key as JWK", f"RFC 7518 defines only {', '.join(_JWK_CURVES)}", "--format pem"
@@ -222,7 +224,7 @@ def _rsa_jwk(jwk: Mapping[str, Any]) -> Imported:
 
 
 def _ec_jwk(jwk: Mapping[str, Any]) -> Imported:
-    curve = EC_CURVES[jwk["crv"]]
+    curve = elliptic_curve(jwk["crv"])
     public = ec.EllipticCurvePublicNumbers(_decode_integer(jwk, "x"), _decode_integer(jwk, "y"), curve)
     if "d" not in jwk:
         return import_public(public.public_key())

@@ -22,6 +22,10 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa, x25519
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.agent.curves import (
+    X25519,
+    curve_named,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock
@@ -41,7 +45,7 @@ from hsmctl.key.io.key_parsing import (
     parse_secret,
 )
 from hsmctl.key.io.private_keys import open_pkcs12
-from hsmctl.key.io.public_keys import EC_NAMES, PublicKey, load_public_key, ml_dsa_public_key, public_key
+from hsmctl.key.io.public_keys import PublicKey, load_public_key, ml_dsa_public_key, public_key
 from hsmctl.key.io.secret_files import secret_bytes
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported, Peer
@@ -174,13 +178,13 @@ class KeyFormats:
         """
         public = _peer_key(file_parts(data), "--peer their-public.pem")
         if isinstance(public, x25519.X25519PublicKey):
-            return Peer(public.public_bytes(Encoding.Raw, PublicFormat.Raw), 32, "X25519")
+            return Peer(public.public_bytes(Encoding.Raw, PublicFormat.Raw), 32, X25519.name)
         if not isinstance(public, ec.EllipticCurvePublicKey):
             raise UsageError(
                 "not an EC or X25519 public key", "ECDH needs the other party's public key", "--peer their-public.pem"
             )
         point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-        return Peer(point, (public.curve.key_size + 7) // 8, EC_NAMES.get(public.curve.name, public.curve.name))
+        return Peer(point, (public.curve.key_size + 7) // 8, curve_named(public.curve.name).name)
 
     def parse_recipient(self, data: bytes) -> Imported:
         """Parse the RSA public key of a partner for whom a key is to be wrapped.

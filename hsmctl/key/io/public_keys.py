@@ -14,10 +14,18 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa,
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+    ED25519,
+    NAMES_BY_PARAMS,
+    X25519,
+    curve_named,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
+from hsmctl.token.io.ecdsa import elliptic_curve
 from hsmctl.token.rules.algorithms import Signing
-from hsmctl.token.rules.key import CURVES, Key
+from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.mechanism import Mechanism
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey | x25519.X25519PublicKey
@@ -29,18 +37,6 @@ _RSA = 0x00
 _EC = 0x03
 _EDWARDS = 0x40
 _MONTGOMERY = 0x41
-EC_CURVES: Mapping[str, ec.EllipticCurve] = {
-    "P-224": ec.SECP224R1(),
-    "P-256": ec.SECP256R1(),
-    "P-384": ec.SECP384R1(),
-    "P-521": ec.SECP521R1(),
-    "secp256k1": ec.SECP256K1(),
-}
-"""Curves by their usual names."""
-EC_NAMES = {curve.name: name for name, curve in EC_CURVES.items()}
-"""The usual curve names, by the names that `cryptography` uses."""
-_PARAMS = {name: bytes.fromhex(der) for der, name in CURVES.items()}
-"""The value of CKA_EC_PARAMS, by curve name."""
 _EDWARDS_BYTES = 32
 _ML_DSA = {1312: 17, 1952: 18, 2592: 19}
 """The last arc of the object identifiers of ML-DSA-44, -65 and -87, by the length of their public keys."""
@@ -58,11 +54,11 @@ def public_key(key: Key, values: Mapping[str, bytes]) -> PublicKey:
         if "modulus" in values:
             numbers = int.from_bytes(values["public_exponent"]), int.from_bytes(values["modulus"])
             return rsa.RSAPublicNumbers(*numbers).public_key()
-        if key.curve in ("Ed25519", "X25519"):
+        if key.curve in (ED25519.name, X25519.name):
             # Tokens store X25519 keys as Montgomery (PKCS#11 3.0) or Edwards keys (SoftHSM): the curve decides.
-            kind = x25519.X25519PublicKey if key.curve == "X25519" else ed25519.Ed25519PublicKey
+            kind = x25519.X25519PublicKey if key.curve == X25519.name else ed25519.Ed25519PublicKey
             return kind.from_public_bytes(values["ec_point"][-_EDWARDS_BYTES:])
-        curve = EC_CURVES[CURVES[values["ec_params"].hex()]]
+        curve = elliptic_curve(NAMES_BY_PARAMS[values["ec_params"].hex()])
         size = (curve.key_size + 7) // 8
         point = values["ec_point"]
         is_compressed = len(point) <= 2 * size
@@ -131,19 +127,19 @@ def public_values(public: PublicKey) -> tuple[Values, str]:
         return values, f"RSA-{public.key_size}"
     if isinstance(public, ed25519.Ed25519PublicKey):
         point = public.public_bytes(Encoding.Raw, PublicFormat.Raw)
-        params = core.PrintableString("edwards25519").dump()
-        return {"key_type": _EDWARDS, "ec_params": params, "ec_point": core.OctetString(point).dump()}, "Ed25519"
+        params = ED25519.printable_name
+        return {"key_type": _EDWARDS, "ec_params": params, "ec_point": core.OctetString(point).dump()}, ED25519.name
     if isinstance(public, x25519.X25519PublicKey):
         point = public.public_bytes(Encoding.Raw, PublicFormat.Raw)
-        params = core.ObjectIdentifier("1.3.101.110").dump()
-        return {"key_type": _MONTGOMERY, "ec_params": params, "ec_point": core.OctetString(point).dump()}, "X25519"
-    name = EC_NAMES.get(public.curve.name)
-    if name is None:
+        params = X25519.oid
+        return {"key_type": _MONTGOMERY, "ec_params": params, "ec_point": core.OctetString(point).dump()}, X25519.name
+    curve = curve_named(public.curve.name)
+    if curve.name not in EC_CURVES:
         raise UsageError(
-            f"unsupported curve {public.curve.name}", f"supported: {', '.join(EC_CURVES)}", "use another key"
+            f"unsupported curve {curve.name}", f"supported: {', '.join(sorted(EC_CURVES))}", "use another key"
         )
     point = public.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-    return {"key_type": _EC, "ec_params": _PARAMS[name], "ec_point": core.OctetString(point).dump()}, f"EC {name}"
+    return {"key_type": _EC, "ec_params": curve.oid, "ec_point": core.OctetString(point).dump()}, curve.algorithm
 
 
 def number_bytes(value: int) -> bytes:

@@ -9,6 +9,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
+from hsmctl.agent.curves import (
+    CURVES,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import what_stops
@@ -26,7 +29,6 @@ _ANY_KEY = SECRET_CLASSES | {ObjectClass.PUBLIC}
 _CONFLICTING_USES = (("wrap", "decrypt"), ("unwrap", "encrypt"), ("sign", "decrypt"), ("sign", "unwrap"))
 """The uses that one key must not combine, because one can expose what the other protects. For example, a key that may
 wrap and decrypt can wrap another key and then decrypt the result."""
-_APPROVED_CURVES = frozenset({"P-256", "P-384", "P-521", "P-224", "Ed25519"})
 _OBSOLETE = frozenset({"DES", "DES3", "DES2", "DSA", "DH", "SHA1-HMAC"})
 _HMACS = frozenset({"GENERIC", "SHA224-HMAC", "SHA256-HMAC", "SHA384-HMAC", "SHA512-HMAC"})
 _MIN_BITS: Mapping[str, int] = {"RSA": 2048, **dict.fromkeys(_HMACS, 112)}
@@ -151,7 +153,7 @@ def _check_strength(key: Key) -> RuleCheckResult:
 def _check_curve(key: Key) -> RuleCheckResult:
     if not key.curve:
         return Doubt("its curve is unknown", Command("key show", Blank("KEY"), cluster=SAME_CLUSTER))
-    if key.curve in _APPROVED_CURVES:
+    if key.curve in CURVES and CURVES[key.curve].is_nist_approved:
         return None
     return Broken(f"uses the curve {key.curve}")
 

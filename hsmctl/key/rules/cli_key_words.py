@@ -11,6 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+)
 from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.key.rules.import_templates import KINDS
@@ -27,7 +30,7 @@ _TYPE_CLASSES = {
     KeyKind.RSA: "rsa-private",
     KeyKind.EC: "ec-private",
 }
-_CURVES = {"P-224": "secp224r1", "P-256": "secp256r1", "P-384": "secp384r1", "P-521": "secp521r1"}
+_CURVES = {name: curve.cli_names[0] for name, curve in EC_CURVES.items()}
 _UNWRAPS = {
     "AES_KEY_WRAP_PAD": ("aes-zero-pad",),
     "AES_KEY_WRAP": ("aes-no-pad",),
@@ -76,9 +79,10 @@ def generate_words(spec: KeySpec, access: KeyAccess) -> list[str]:
             *("--label", label, "--attributes", *attributes(ObjectClass.SECRET)),
             *_access_arguments(access, "key"),
         ]
-    size = ["ec", "--curve", _CURVES.get(spec.size, spec.size)]
     if spec.kind is KeyKind.RSA:
         size = ["rsa", "--modulus-size-bits", spec.size, "--public-exponent", "65537"]
+    else:
+        size = ["ec", "--curve", _CURVES.get(spec.size, spec.size)]
     return [
         *("generate-asymmetric-pair", *size),
         *("--public-label", public_label, "--public-attributes", *attributes(ObjectClass.PUBLIC)),

@@ -9,6 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from hsmctl.agent.curves import (
+    P384,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.key.rules.lost_uses import what_stops
@@ -140,7 +143,7 @@ RULES = {
             says="keys should have a NIST-approved type and length",
             why="it may be too weak, or fail an audit",
             fix=Command(
-                "key generate", "EC", cluster=SAME_CLUSTER, options={"--size": "P-384", "--label": Blank("NEW")}
+                "key generate", "EC", cluster=SAME_CLUSTER, options={"--size": P384.name, "--label": Blank("NEW")}
             )
             + ", or another approved type; "
             + Command("key disable", Blank("KEY"), cluster=SAME_CLUSTER),

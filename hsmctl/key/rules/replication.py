@@ -20,10 +20,9 @@ from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_purpose import USES
-
-_OLD_HSM_TYPE = "hsm1.medium"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -245,12 +244,13 @@ def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterCon
             fix=Command("user list", cluster=holder.cluster_id, options=_region_option(holder, source)),
         )
     missing = [name for name in needed if name not in clone.users]
-    older = clone.cluster.hsm_type == _OLD_HSM_TYPE != source.cluster.hsm_type
+    clone_type = type_named(clone.cluster.hsm_type)
+    older = not clone_type.takes_users_of_other_types and clone_type.name != source.cluster.hsm_type
     if missing and (older or clone.user_approvals != 0):
         options = {"--role": "crypto-user", **_region_option(clone, source)}
         create = Command("user create", missing[0], cluster=clone.cluster_id, options=options)
         if older:
-            why = f"it is {_OLD_HSM_TYPE}"
+            why = f"it is {clone_type.name}"
             fix = create
         else:
             why = "user changes there require quorum approval, which user replicate does not support"

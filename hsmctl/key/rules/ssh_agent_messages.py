@@ -9,13 +9,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+)
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import clip_long_words, printable
 
 FAILURE = bytes([5])
 LONGEST_MESSAGE = 256 * 1024
 """The maximum size of a message in bytes; OpenSSH's agent has the same limit."""
-ECDSA_HASHES = {"ecdsa-sha2-nistp256": "sha256", "ecdsa-sha2-nistp384": "sha384", "ecdsa-sha2-nistp521": "sha512"}
+ECDSA_HASHES = {curve.ssh_name: curve.hash for curve in EC_CURVES.values() if curve.ssh_name}
 
 _LIST_KEYS = 11
 _KEYS_REPLY = 12

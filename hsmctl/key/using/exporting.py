@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.agent.curves import (
+    ED25519,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word
@@ -104,7 +107,7 @@ class KeyExport(Service):
             why = f"only CloudHSM has them, and the token {replica.name} has no cluster setting"
             hint = f"OpenSSL's PKCS#11 engine and provider take the key's URI: {shell_word(uri_of(key.identity))}"
             raise Conflict("cannot write a reference PEM file", why, hint)
-        is_rsa_or_ecdsa = key.key_type in ("RSA", "EC") and key.curve != "Ed25519"
+        is_rsa_or_ecdsa = key.key_type in ("RSA", "EC") and key.curve != ED25519.name
         encoding = "reference-pem" if is_rsa_or_ecdsa else "cloudhsm-reference-pem"
         with self.use(ClusterKeys).session(replica, seconds) as (_console, session):
             reports = matching_reports(key, reports_for(session, [key]))

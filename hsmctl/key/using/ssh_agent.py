@@ -12,6 +12,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 
+from hsmctl.agent.curves import (
+    CURVES,
+)
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, Unreachable, UsageError
 from hsmctl.base.text_format import printable
@@ -31,7 +34,7 @@ from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.return_values import LOST
 from hsmctl.token.token_opener import find_one
 
-_SSH_CURVES = ("P-256", "P-384", "P-521", "Ed25519")
+_SSH_CURVES = [name for name, curve in CURVES.items() if curve.ssh_name]
 _NEEDS_NEW_LOGIN = LOST | {"CKR_DEVICE_ERROR"}
 """The errors after which the login is lost. CloudHSM returns CKR_DEVICE_ERROR when it has lost its HSMs."""
 _MAX_IDLE_SECONDS = 20.0

@@ -9,6 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import instant
@@ -29,8 +32,7 @@ _SPECS: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "AES-256": (SYMMETRIC, ("data",)),
     **{f"GENERIC-{bits}": (f"HMAC_{bits}", ("hmac",)) for bits in (224, 256, 384, 512)},
     **{f"RSA-{bits}": (f"RSA_{bits}", ("sign", "data")) for bits in (2048, 3072, 4096)},
-    **{f"EC P-{bits}": (f"ECC_NIST_P{bits}", ("sign", "agree")) for bits in (256, 384, 521)},
-    "EC secp256k1": ("ECC_SECG_P256K1", ("sign",)),
+    **{curve.algorithm: (curve.kms_spec, curve.kms_purposes) for curve in EC_CURVES.values() if curve.kms_spec},
 }
 """The KeySpec and the possible purposes, by the algorithm of a token's key."""
 

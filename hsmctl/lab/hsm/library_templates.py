@@ -10,8 +10,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
+from hsmctl.agent.curves import NAMES_BY_PARAMS
 from hsmctl.lab.hsm.library_calls import NO, YES, CallFailed, Cka, EmulatedCkr, Template, number_of
-from hsmctl.token.rules.key import CURVES
 
 CERTIFICATE = 1
 PUBLIC = 2
@@ -24,7 +24,7 @@ DES3 = 0x15
 AES = 0x1F
 EDWARDS = 0x40
 ED25519 = bytes.fromhex("06032b6570")
-_CURVES = {bytes.fromhex(der) for der, name in CURVES.items() if not name.endswith("25519")}
+_CURVES = {bytes.fromhex(der) for der, name in NAMES_BY_PARAMS.items() if not name.endswith("25519")}
 _RSA_BITS = range(2048, 4097, 256)
 _GENERIC_BYTES = range(1, 801)
 _FIPS_GENERIC_BYTES = 14

@@ -18,8 +18,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.hsm.object_file import CKA_CLASS, CKO_PRIVATE_KEY, CKO_PUBLIC_KEY, IncompleteObject
 from hsmctl.lab.hsm.softhsm import object_files, read_object
 from hsmctl.lab.hsm.user import HsmUsers
-from hsmctl.token.rules.hsm_limits import Limits as Limits
 from hsmctl.token.rules.hsm_limits import limits as limits
+from hsmctl.token.rules.hsm_types import Limits as Limits
 from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind
 
 

@@ -22,6 +22,7 @@ from hsmctl.cli.verb import LONG, verb, was_typed
 from hsmctl.cli.view import Page, View
 from hsmctl.lab_client.lab import LabRunner
 from hsmctl.lab_client.values import DEMO, LAB_NETWORKS, LabOptions, LabStatus
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +71,7 @@ class LabUp:
     show_default=True,
     help="Number of Availability Zones.",
 )
-@click.option("--type", "hsm_type", cls=Rare, default="hsm2m.medium", show_default=True, help="HSM type.")
+@click.option("--type", "hsm_type", cls=Rare, default=CURRENT_TYPE.name, show_default=True, help="HSM type.")
 @click.option(
     "--mode",
     type=click.Choice(["FIPS", "NON_FIPS"], case_sensitive=False),
@@ -226,8 +227,8 @@ def _check_can_harden(options: LabOptions, *, empty: bool) -> None:
     if options.key_changes:
         why = "the lab's applications have no client certificate"
         raise UsageError("--hardened with --workload or --demo", why, "use a lab without applications")
-    if options.hsm_type == "hsm1.medium":
-        raise UsageError("--hardened with hsm1.medium", "that type has no mutual TLS", "leave out one of them")
+    if not type_named(options.hsm_type).has_mtls:
+        raise UsageError(f"--hardened with {options.hsm_type}", "that type has no mutual TLS", "leave out one of them")
 
 
 def _merge_with_existing(requested: LabOptions, existing: LabOptions | None) -> LabOptions:

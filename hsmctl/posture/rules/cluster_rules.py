@@ -45,10 +45,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.observed import is_cluster_problem, subject_of, subjects_seen
-
-HISTORICAL_FIPS_CERTIFICATES = {"hsm1.medium": "FIPS 140-2 certificate #4218, historical since 2026-01-04"}
-"""The FIPS certificate of each HSM type whose certificate is no longer current."""
-_CURRENT_FIPS_CERTIFICATE = "FIPS 140-3 certificate #4703"
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 
 @cluster_rule(
@@ -434,7 +431,7 @@ def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[P
     RuleSeverity.CRITICAL,
     says="the HSM type should be supported by AWS, with no migration pending",
     why="AWS ends support for old types and migrates them automatically",
-    fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--type": "hsm2m.medium"}),
+    fix=Command("cluster modify", cluster=SAME_CLUSTER, options={"--type": CURRENT_TYPE.name}),
     basis="CloudHSM user guide, deprecations; NIST SP 800-53 SA-22",
     needs="status",
 )
@@ -456,16 +453,17 @@ def check_hsm_type(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFi
 )
 def check_fips_mode(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the cluster is in FIPS mode (CR-03)."""
+    hsm_type = type_named(cluster.hsm_type)
     if not cluster.mode:
         yield unknown("AWS does not report the cluster's mode")
     elif cluster.mode != "FIPS":
         yield broken(f"the cluster runs in mode {cluster.mode}")
-    elif cluster.hsm_type in HISTORICAL_FIPS_CERTIFICATES:
-        yield broken(f"{cluster.hsm_type}: {HISTORICAL_FIPS_CERTIFICATES[cluster.hsm_type]}")
-    elif cluster.hsm_type != "hsm2m.medium":
+    elif hsm_type.fips_historical_since:
+        yield broken(f"{hsm_type.name}: {hsm_type.fips_certificate}, historical since {hsm_type.fips_historical_since}")
+    elif not hsm_type.fips_certificate:
         yield unknown(f"hsmctl knows no FIPS certificate of {cluster.hsm_type}")
     else:
-        yield kept(f"mode FIPS; {cluster.hsm_type}: {_CURRENT_FIPS_CERTIFICATE}")
+        yield kept(f"mode FIPS; {cluster.hsm_type}: {hsm_type.fips_certificate}")
 
 
 @cluster_rule(

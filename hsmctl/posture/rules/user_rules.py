@@ -30,8 +30,8 @@ from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.user_findings import kms_user_repair
+from hsmctl.token.rules.hsm_types import type_named
 
-_TYPE_WITHOUT_MTLS = "hsm1.medium"
 _REQUIRED_QUORUMS = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
 """The services that should have a quorum, each with the words for what its quorum protects."""
 _ADVISED_QUORUM = 2
@@ -342,8 +342,8 @@ def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[Po
     failed to (`failed_logins`), or the host failed, another user would not help, and the fix points to troubleshooting.
     """
     evidence = report.evidence
-    if facts.cluster.hsm_type == _TYPE_WITHOUT_MTLS:
-        yield not_applicable(f"{_TYPE_WITHOUT_MTLS} has no mTLS")
+    if not type_named(facts.cluster.hsm_type).has_mtls:
+        yield not_applicable(f"{facts.cluster.hsm_type} has no mTLS")
     elif evidence.enforcement == MtlsEnforcement.CLUSTER:
         yield kept(f"every connection needs a certificate; {len(evidence.anchors or ())} trust anchors")
     elif _has_key_store(facts):

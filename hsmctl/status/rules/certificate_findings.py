@@ -27,9 +27,7 @@ from hsmctl.state.rules.certificates import (
 )
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
-
-_HSM1_TYPE = "hsm1.medium"
-"""The HSM type that has neither mutual TLS nor certificate storage."""
+from hsmctl.token.rules.hsm_types import type_named
 
 
 def known_certificates(facts: Facts) -> tuple[ListedCertificate, ...]:
@@ -77,15 +75,16 @@ def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
     readings = _readings(facts)
     complete = {source for source, reading in readings.items() if reading.is_complete}
     kinds = []
-    if facts.cluster.hsm_type != _HSM1_TYPE:
+    hsm_type = type_named(facts.cluster.hsm_type)
+    if hsm_type.has_mtls:
         anchors = readings.get((CertificateKind.ANCHOR, ""))
         if (CertificateKind.ANCHOR, "") not in complete:
             kinds.append(CertificateKind.ANCHOR)
         may_use_mtls = anchors is None or bool(anchors.certificates)
         if may_use_mtls and any((CertificateKind.CLIENT, host) not in complete for host in facts.client_hosts):
             kinds.append(CertificateKind.CLIENT)
-        if (CertificateKind.STORED, "") not in complete:
-            kinds.append(CertificateKind.STORED)
+    if hsm_type.stores_certificates and (CertificateKind.STORED, "") not in complete:
+        kinds.append(CertificateKind.STORED)
     if facts.client_hosts and not any(kind is CertificateKind.INTEGRATION for kind, _ in complete):
         kinds.append(CertificateKind.INTEGRATION)
     return tuple(kinds)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command, OptionValue
@@ -21,10 +21,8 @@ from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
-HSM1 = "hsm1.medium"
-HSM1_ENDS = datetime(2026, 3, 31, tzinfo=UTC)
-"""End of support of hsm1.medium (user guide, deprecation notifications)."""
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
 
 
@@ -231,15 +229,15 @@ def judge_zones(cluster: Cluster, size: IntendedSize) -> Iterator[Problem]:
 
 
 def judge_hsm_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
-    """Report the end of support of hsm1.medium, or the rollback deadline of a migration to another type.
+    """Report the end of support of the HSM type, or the rollback deadline of a migration to another type.
 
     See "hsm1-to-hsm2-migration" in the CloudHSM user guide.
     """
     if cluster.rollback_until is None:
-        if cluster.hsm_type == HSM1:
-            yield _hsm1_problem(cluster, now)
+        if support_ends := type_named(cluster.hsm_type).support_ends:
+            yield _support_problem(cluster, support_ends, now)
     elif now < cluster.rollback_until:
-        migrated = sum(hsm.hsm_type != HSM1 for hsm in cluster.hsms)
+        migrated = sum(not type_named(hsm.hsm_type).is_superseded for hsm in cluster.hsms)
         time_left = duration(cluster.rollback_until - now)
         yield Problem(
             topic=StatusTopic.TYPE,
@@ -252,18 +250,20 @@ def judge_hsm_type(cluster: Cluster, now: datetime) -> Iterator[Problem]:
         )
 
 
-def _hsm1_problem(cluster: Cluster, now: datetime) -> Problem:
+def _support_problem(cluster: Cluster, support_ends: datetime, now: datetime) -> Problem:
     problem = Problem(
         topic=StatusTopic.TYPE,
         severity=StatusSeverity.WARNING,
         cause=Cause.EXPIRY,
-        brief="hsm1",
-        says=f"hsm1.medium is supported until {HSM1_ENDS:%Y-%m-%d}",
+        brief=cluster.hsm_type.partition(".")[0],
+        says=f"{cluster.hsm_type} is supported until {support_ends:%Y-%m-%d}",
         remedy=Remedy(
-            fix=Fix(command=Command("cluster modify", cluster=cluster.cluster_id, options={"--type": "hsm2m.medium"}))
+            fix=Fix(
+                command=Command("cluster modify", cluster=cluster.cluster_id, options={"--type": CURRENT_TYPE.name})
+            )
         ),
     )
-    if now < HSM1_ENDS:
+    if now < support_ends:
         return problem
-    says = f"hsm1.medium is out of support since {HSM1_ENDS:%Y-%m-%d}"
+    says = f"{cluster.hsm_type} is out of support since {support_ends:%Y-%m-%d}"
     return replace(problem, severity=StatusSeverity.CRITICAL, says=says)

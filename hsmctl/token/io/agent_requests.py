@@ -15,6 +15,9 @@ from functools import lru_cache
 from operator import itemgetter
 from typing import Any
 
+from hsmctl.agent.curves import (
+    NAMES_BY_PARAMS,
+)
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.object_reader import BITS
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -23,7 +26,6 @@ from hsmctl.token.rules.benchmarks import Bench
 from hsmctl.token.rules.key import (
     CLASS_NUMBERS,
     CLASSES,
-    CURVES,
     KEY_TYPES,
     Identity,
     Key,
@@ -322,7 +324,7 @@ def _build_key(
         identity=Identity(CLASSES.get(name[0], ObjectClass.OTHER), bytes.fromhex(name[1]), bytes.fromhex(name[2])),
         key_type=_key_type_name(key_type),
         bits=bits,
-        curve=params and CURVES.get(params, sys.intern(params)),
+        curve=params and NAMES_BY_PARAMS.get(params, sys.intern(params)),
         attributes=_attribute_names(attributes),
         unknown=_attribute_names(unknown),
         material=_material(material[0], *material[1:]) if material[0] else None,

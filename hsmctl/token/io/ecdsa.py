@@ -16,16 +16,12 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_ds
 from cryptography.hazmat.primitives.hashes import SHA256, SHA384, SHA512
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+)
 from hsmctl.base.certificate_signatures import is_authority
 from hsmctl.token.rules.proof import Certified
 
-_CURVES: dict[str, ec.EllipticCurve] = {
-    "P-224": ec.SECP224R1(),
-    "P-256": ec.SECP256R1(),
-    "P-384": ec.SECP384R1(),
-    "P-521": ec.SECP521R1(),
-    "secp256k1": ec.SECP256K1(),
-}
 _BY_DIGEST_SIZE = {hashing.digest_size: ec.ECDSA(Prehashed(hashing)) for hashing in (SHA256(), SHA384(), SHA512())}
 
 
@@ -60,6 +56,12 @@ class SignatureVerifier:
             return Certified(point=None, authority=True)
 
 
+def elliptic_curve(name: str) -> ec.EllipticCurve:
+    """Return one of `EC_CURVES` for `cryptography`, whose classes are named as in SEC 2; KeyError for any other."""
+    curve_class: type[ec.EllipticCurve] = getattr(ec, EC_CURVES[name].cli_names[0].upper())
+    return curve_class()
+
+
 @lru_cache(maxsize=4096)
 def _public_key(curve: str, point: bytes) -> ec.EllipticCurvePublicKey:
     """Return the key of a point, inside an OCTET STRING as PKCS#11 requires, or bare as some tokens store it.
@@ -68,8 +70,8 @@ def _public_key(curve: str, point: bytes) -> ec.EllipticCurvePublicKey:
         KeyError: The curve is not supported.
         ValueError: The point is not on the curve.
     """
-    size = 1 + 2 * ((_CURVES[curve].key_size + 7) // 8)
-    return ec.EllipticCurvePublicKey.from_encoded_point(_CURVES[curve], point[-size:])
+    size = 1 + 2 * EC_CURVES[curve].size
+    return ec.EllipticCurvePublicKey.from_encoded_point(elliptic_curve(curve), point[-size:])
 
 
 def _point(certificate: x509.Certificate) -> bytes | None:

@@ -47,7 +47,7 @@ COMMAND = ("sh", "-c", _START_SCRIPT, "sh", (_FOLDER / "host_python.py").read_te
 """The command on the client host; the Pythons to choose from are appended. `BOOT` reads what `_pack_program` sends,
 loads the modules into memory, and calls `main` of the last one."""
 MODULES = (
-    *("ckr", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
+    *("ckr", "curves", "frame", "object_reader", "inventory", "conversation", "proof", "listing", "module_start"),
     *("operations_token", "operations_mechanism", "operations_create", "operations_object", "operations_use"),
     *("operations_bench", "operations_probe", "operations", "host_python", "remote"),
 )

@@ -15,6 +15,10 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from hsmctl.agent.curves import (
+    CURVES,
+    curve_named,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_file import decode_text
@@ -39,7 +43,7 @@ DIGEST_INFO: Mapping[str, bytes] = {
     "sha512": bytes.fromhex("3051300d060960864801650304020305000440"),
 }
 """The prefix of a digest in a PKCS#1 signature (RFC 8017, 9.2, note 1)."""
-ORDER_BYTES: Mapping[str, int] = {"P-224": 28, "P-256": 32, "P-384": 48, "P-521": 66, "secp256k1": 32, "Ed25519": 32}
+ORDER_BYTES: Mapping[str, int] = {name: curve.size for name, curve in CURVES.items() if curve.signs}
 """Length of r and of s by curve, in bytes."""
 _SIGNING_BY_KEY_TYPE = {
     "RSA": ("rsa-pkcs", "rsa-pss"),
@@ -68,14 +72,14 @@ class Signing:
 
 def signing_algorithms(key: Key) -> tuple[str, ...]:
     """Return the algorithms with which a key of this type can sign, the default first."""
-    if key.curve == "X25519":
+    if not curve_named(key.curve).signs:
         return ()
     return _SIGNING_BY_KEY_TYPE.get(key.key_type, ("hmac",) if _is_secret(key) else ())
 
 
 def default_hash(curve: str | None) -> str:
     """Return the usual hash of a key: SHA-256, unless its curve is stronger."""
-    return {"P-384": "sha384", "P-521": "sha512"}.get(curve or "", "sha256")
+    return curve_named(curve).hash
 
 
 def is_weak_hash(key: Key, digest: str) -> bool:

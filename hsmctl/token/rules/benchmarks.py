@@ -9,6 +9,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil
 
+from hsmctl.agent.curves import (
+    ED25519,
+    P256,
+    P384,
+)
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.mechanism import Mechanism, Speed, TokenFacts
 
@@ -49,9 +54,9 @@ BENCHES: Mapping[str, Bench] = {
             for bits in ("2048", "3072", "4096")
         ),
         _signing_bench("rsa-2048-pss", KeyKind.RSA, "2048", _PSS, 32),
-        _signing_bench("ec-p256", KeyKind.EC, "P-256", Mechanism(name="ECDSA"), 32),
-        _signing_bench("ec-p384", KeyKind.EC, "P-384", Mechanism(name="ECDSA"), 48),
-        _signing_bench("ed25519", KeyKind.ED25519, "Ed25519", Mechanism(name="EDDSA"), 32),
+        _signing_bench("ec-p256", KeyKind.EC, P256.name, Mechanism(name="ECDSA"), 32),
+        _signing_bench("ec-p384", KeyKind.EC, P384.name, Mechanism(name="ECDSA"), 48),
+        _signing_bench("ed25519", KeyKind.ED25519, ED25519.name, Mechanism(name="EDDSA"), 32),
         _signing_bench("hmac-sha256", KeyKind.GENERIC, "256", Mechanism(name="SHA256_HMAC"), 1024),
         _encryption_bench("aes-256-cbc", Mechanism(name="AES_CBC", iv=bytes(16))),
         _encryption_bench("aes-256-gcm", Mechanism(name="AES_GCM", iv=bytes(12))),

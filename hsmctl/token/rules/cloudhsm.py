@@ -10,9 +10,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from hsmctl.agent.curves import (
+    ED25519,
+    NAMES_BY_PARAMS,
+)
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.settings.hints import set_token_cluster
-from hsmctl.token.rules.key import CLASSES, CURVES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
+from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
+from hsmctl.token.rules.key import CLASSES, KEY_TYPES, LONGEST_LABEL, SIZES, KeyKind, KeySpec, ObjectClass
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.key_purpose import HALVES, USES, possible_uses
 from hsmctl.token.rules.mechanism import Mechanism
@@ -23,7 +28,6 @@ _LONGEST_GENERIC = 6_400
 _SHORTEST_FIPS_GENERIC = 112
 _LONGEST_ID = 128
 _LONGEST_CERTIFICATE = 32 * 1024
-_HSM1_TYPE = "hsm1.medium"
 
 
 class Limit(NamedTuple):
@@ -51,13 +55,14 @@ class CloudHsmToken:
                     "key generate", "EC", cluster=SAME_CLUSTER, options={"--for": "agree", "--label": Blank("NAME")}
                 ),
             )
-        if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and self.replica.hsm_type == _HSM1_TYPE:
+        hsm_type = type_named(self.replica.hsm_type)
+        if spec.kind in (KeyKind.ED25519, KeyKind.ML_DSA) and not hsm_type.has_ed25519_and_ml_dsa:
             return Limit(
-                f"{spec.size} requires an hsm2m.medium cluster",
+                f"{spec.size} requires an {CURRENT_TYPE.name} cluster",
                 Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}),
             )
         if spec.kind is KeyKind.ML_DSA and _is_lab(self.replica):
-            return Limit("the lab does not emulate ML-DSA", "use a real hsm2m.medium cluster")
+            return Limit("the lab does not emulate ML-DSA", f"use a real {CURRENT_TYPE.name} cluster")
         if spec.kind is KeyKind.ED25519 and self.is_fips():
             why = "the cluster is in FIPS mode, and CloudHSM supports Ed25519 only in NON_FIPS mode"
             return Limit(why, Command("key generate", "EC", cluster=SAME_CLUSTER, options={"--label": Blank("NAME")}))
@@ -88,7 +93,7 @@ class CloudHsmToken:
         elif key_type == "GENERIC":
             bits = bits or 8 * len(_bytes_attribute(template, "value"))
         parameters = _bytes_attribute(template, "ec_params").hex()
-        type_limit = _type_limit(key_type, curve or CURVES.get(parameters, parameters))
+        type_limit = _type_limit(key_type, curve or NAMES_BY_PARAMS.get(parameters, parameters))
         return type_limit or self._size_limit(key_type, bits) or _attribute_limit(key_type, object_class, template)
 
     def mechanism_limit(self, mechanism: Mechanism) -> Limit | None:
@@ -135,8 +140,10 @@ class CloudHsmToken:
         return None
 
     def _certificate_limit(self, template: Template) -> Limit | None:
-        if self.replica.hsm_type == _HSM1_TYPE:
-            return Limit("certificate storage requires an hsm2m.medium cluster", "keep the certificate in a file")
+        if not type_named(self.replica.hsm_type).stores_certificates:
+            return Limit(
+                f"certificate storage requires an {CURRENT_TYPE.name} cluster", "keep the certificate in a file"
+            )
         if len(_bytes_attribute(template, "value")) > _LONGEST_CERTIFICATE:
             return Limit("CloudHSM stores certificates of at most 32 KB", "keep the certificate in a file")
         if len(_bytes_attribute(template, "id")) > _LONGEST_ID:
@@ -166,7 +173,7 @@ def _bytes_attribute(template: Template, name: str) -> bytes:
 
 
 def _type_limit(key_type: str, curve: str) -> Limit | None:
-    if curve == "Ed25519":
+    if curve == ED25519.name:
         return Limit(
             "CloudHSM cannot import Ed25519 keys",
             "in NON_FIPS mode, create one: "

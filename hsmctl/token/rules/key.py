@@ -18,6 +18,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from hsmctl.agent.curves import (
+    EC_CURVES,
+    ED25519,
+    X25519,
+)
 from hsmctl.base.errors import UsageError
 
 
@@ -69,19 +74,6 @@ KEY_TYPES: Mapping[int, str] = {
     0x4A: "ML-DSA",
 }
 """Name by CKK_*; a type that is not listed is shown as its number."""
-
-CURVES: Mapping[str, str] = {
-    "06082a8648ce3d030107": "P-256",
-    "06052b81040022": "P-384",
-    "06052b81040023": "P-521",
-    "06052b8104000a": "secp256k1",
-    "06052b81040021": "P-224",
-    "06032b6570": "Ed25519",
-    "130c656477617264733235353139": "Ed25519",
-    "06032b656e": "X25519",
-    "130a63757276653235353139": "X25519",
-}
-"""Usual curve name by CKA_EC_PARAMS, DER in hex."""
 
 
 class Identity(NamedTuple):
@@ -237,10 +229,10 @@ class KeyKind(StrEnum):
 SIZES: Mapping[KeyKind, tuple[str, ...]] = {
     KeyKind.AES: ("256", "128", "192"),
     KeyKind.RSA: ("2048", *(str(bits) for bits in range(2304, 4097, 256))),
-    KeyKind.EC: ("P-256", "P-224", "P-384", "P-521", "secp256k1"),
+    KeyKind.EC: tuple(EC_CURVES),
     KeyKind.GENERIC: ("256", *(str(8 * count) for count in range(1, 801) if count != 32)),
-    KeyKind.ED25519: ("Ed25519",),
-    KeyKind.X25519: ("X25519",),
+    KeyKind.ED25519: (ED25519.name,),
+    KeyKind.X25519: (X25519.name,),
     KeyKind.ML_DSA: ("ML-DSA-65", "ML-DSA-44", "ML-DSA-87"),
 }
 """Sizes and curves of CloudHSM (user guide, PKCS#11 key types), the default first. X25519 is for other tokens."""

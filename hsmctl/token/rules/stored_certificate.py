@@ -9,12 +9,16 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
+from hsmctl.agent.curves import (
+    ED25519,
+    X25519,
+)
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.token.rules.key import Key
 
 _RSA_PREFIX = bytes.fromhex("2a864886f70d0101")
 _EC = bytes.fromhex("2a8648ce3d0201")
-_CURVE25519 = (bytes.fromhex("2b656e"), bytes.fromhex("2b6570"))
+_CURVE25519 = (X25519.oid[2:], ED25519.oid[2:])  # without tag and length
 _VERSION_TAG = b"\xa0"
 _UNCOMPRESSED = b"\x04"
 

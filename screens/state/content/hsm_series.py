@@ -20,9 +20,9 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Connection
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.status.rules.cluster_findings import HSM1
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import limits
+from hsmctl.token.rules.hsm_types import type_named
 
 USUAL_SPAN = timedelta(hours=1)
 _METRICS = {
@@ -89,7 +89,7 @@ def _read_series(
     if name == "users":  # CloudWatch counts the users that can still be created
         samples = [Sample(sample.at, limits(cluster.hsm_type).users - sample.value) for sample in samples]
     samples.sort(key=lambda sample: (sample.at, sample.value))
-    unpublished = name == "temperature" and cluster.hsm_type != HSM1  # user guide, hsm-metrics-cw
+    unpublished = name == "temperature" and not type_named(cluster.hsm_type).reports_temperature
     absent = "not published" if unpublished else "no value in this period"
     return HsmSeries(name, samples, absent=absent)
 

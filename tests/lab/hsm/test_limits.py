@@ -12,7 +12,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.hsm.limits import KeyLimits, check_user_fits
 from hsmctl.lab.hsm.object_file import CKA_CLASS, Attribute, AttributeEncoding, StoredObject, serialize
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
-from hsmctl.token.rules.hsm_limits import Limits, limits
+from hsmctl.token.rules.hsm_limits import limits
+from hsmctl.token.rules.hsm_types import Limits
 
 AES, EC = {"kind": "aes"}, {"kind": "ec"}
 FEW = Limits(keys=5, asymmetric=4, users=3)

@@ -12,6 +12,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from hsmctl.agent.curves import (
+    curve_named,
+)
 from hsmctl.base.text_format import short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT
@@ -19,8 +22,6 @@ from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, Object
 
 _TYPES = {"generic-secret": "GENERIC"}
 """The key types whose name in a comparison is not just cloudhsm-cli's name in upper case."""
-_CURVES = {"secp224r1": "P-224", "secp256r1": "P-256", "prime256v1": "P-256", "secp384r1": "P-384"}
-_CURVES |= {"secp521r1": "P-521", "ed25519": "Ed25519"}
 
 
 class ReportedListing(NamedTuple):
@@ -124,7 +125,7 @@ def as_key(key: ReportedKey) -> Key:
         ),
         key_type=_TYPES.get(key.key_type, key.key_type.upper()),
         bits=_bits(key),
-        curve=_CURVES.get(curve, curve) or None,
+        curve=curve_named(curve).name or None,
         attributes=frozenset(name.replace("-", "_") for name, value in attributes.items() if value is True),
         material=_material(key),
         reference=key.reference,
