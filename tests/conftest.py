@@ -52,7 +52,6 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "slow: a long scenario; runs only if -m names this marker")
     if not hasattr(config, "workerinput"):
         servers = ExitStack()
         config.add_cleanup(servers.close)
@@ -63,11 +62,8 @@ def pytest_configure(config):
         agent_channel.AGENT = (python, *agent_channel.AGENT[1:])
 
 
-def pytest_collection_modifyitems(config, items):
-    """Leave out the tests marked slow unless -m names them. Begin with the longest, so all processes end together."""
-    if "slow" not in config.option.markexpr:
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
-        items[:] = [item for item in items if not item.get_closest_marker("slow")]
+def pytest_collection_modifyitems(items):
+    """Begin with the longest, so all processes end together."""
     items.sort(key=lambda item: [part not in item.nodeid.partition("::")[0] for part in LONGEST])
 
 

@@ -17,6 +17,8 @@ from support.pasted_examples import LAB_WITHOUT_KEYS, examples, paste
 
 import hsmctl
 
+pytestmark = pytest.mark.extended
+
 ROOT = Path(hsmctl.__file__).parents[1]
 NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__")
 TRAP = '\nassert "BUILDING" not in __import__("os").environ, "the build runs code of hsmctl"\n'

@@ -1,18 +1,20 @@
 """The run of the tests always ends, leaves nothing behind, and does not depend on how it was started."""
 
 import os
+import re
 import signal
 import socket
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 from support.listeners import is_listening
-from support.suite.selection import FOUR_JOBS, LEFT_OUT, TESTS
 
 from hsmctl.lab.client.host import reserve_port
 
+TESTS = Path(__file__).parent
 ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 CONTAINED = (sys.executable, "-m", "support.suite.contained_run")
 HANGING_TESTS = """
@@ -40,6 +42,23 @@ def test_after(shared_server):
     assert child.wait() == -signal.SIGKILL
     assert shared_server.poll() is None
 """
+MARKED_TESTS = {
+    "test_usual.py": """
+        def test_usual(): ...
+        @pytest.mark.extended
+        def test_long(): ...
+    """,
+    "test_law.py": """
+        pytestmark = pytest.mark.extended
+        @pytest.mark.sample(law=1, cases=["a*"])
+        @pytest.mark.parametrize("fault", ["a1", "b1", pytest.param("a2", marks=pytest.mark.slow)])
+        def test_law(fault): ...
+    """,
+    "test_screen.py": """
+        pytestmark = pytest.mark.extended
+        def test_screen(): ...
+    """,
+}
 
 
 def test_a_test_that_hangs_fails_by_name_and_the_run_goes_on(tmp_path):
@@ -79,9 +98,37 @@ def test_programs_of_tests_do_not_inherit_the_callers_choices():
     assert ignored_signals.endswith("0000")
 
 
-@pytest.mark.parametrize("pattern", [*FOUR_JOBS, *(pattern for patterns in LEFT_OUT.values() for pattern in patterns)])
-def test_the_selection_names_files_that_exist(pattern):
-    assert any(TESTS.rglob(pattern))
+def collected(folder, sources, *options):
+    for name, source in sources.items():
+        (folder / name).write_text("import pytest" + dedent(source))
+    command = [sys.executable, "-m", "pytest", "-p", "support.suite.selection", "--co", "-q", "--quick", *options]
+    return subprocess.run(command, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False).stdout
+
+
+@pytest.mark.parametrize(
+    ("options", "tests"),
+    [
+        ([], {"usual", "law[a1]"}),
+        (["--all"], {"usual", "long", "law[a1]", "law[b1]", "screen"}),
+        (["test_screen.py"], {"screen"}),
+        (["-m", "slow"], {"law[a2]"}),
+    ],
+)
+def test_marks_choose_the_tests(options, tests, tmp_path):
+    assert set(re.findall(r"::test_(.*)", collected(tmp_path, MARKED_TESTS, *options))) == tests
+
+
+def test_a_sample_that_would_run_no_case_is_an_error(tmp_path):
+    renamed = MARKED_TESTS["test_law.py"].replace("a1", "c1")
+    assert "the sample of test_law has no case 'a*'" in collected(tmp_path, {"test_law.py": renamed})
+
+
+def test_each_law_has_a_sample():
+    page = (TESTS.parent / "hsmctl" / "manual" / "architecture.md").read_text()
+    rows = page.partition("\n| Law |")[2].partition("\n\n")[0].splitlines()[2:]
+    source = "".join(file.read_text() for file in TESTS.rglob("test_*.py"))
+    sampled_laws = set(re.findall(r"^@pytest\.mark\.sample\(\s*law=(\d+)", source, re.MULTILINE))
+    assert sampled_laws == {row.removeprefix("| ").partition(".")[0] for row in rows}
 
 
 def test_a_server_is_not_ready_before_it_listens(tmp_path):

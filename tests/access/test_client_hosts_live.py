@@ -7,6 +7,8 @@ import pytest
 from support.forked_runs import data, hsmctl
 from support.lab.rehearsal import Rehearsal, rehearsal
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Rehearsal]:

@@ -14,7 +14,7 @@ from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import Rehearsal, rehearsal
 from support.shown_output import compares_output
 
-pytestmark = pytest.mark.xdist_group("hardened")
+pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("hardened")]
 
 
 @pytest.fixture(scope="module")

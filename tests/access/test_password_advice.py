@@ -25,6 +25,8 @@ from hsmctl.base.settings.loader import read
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.token.rules.replica import Replica
 
+pytestmark = pytest.mark.extended
+
 STAGING = "cluster-b3c4d5e6f7g"
 HOSTS = {CLUSTER: "app1", STAGING: "app2"}
 OF_ORDERS = "Of-orders-1"

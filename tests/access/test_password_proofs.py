@@ -84,6 +84,7 @@ def operator(tmp_path, key):
     return operator
 
 
+@pytest.mark.sample(law=5)
 def test_every_call_that_sets_a_password_is_proved():
     root = Path(__file__).parents[2] / "hsmctl"
     call = re.compile(r"(?:session\.(?:create_user|change_password|(?:de)?register_mfa)|(?:console|\))\.activate)\(")
@@ -94,6 +95,7 @@ def test_every_call_that_sets_a_password_is_proved():
     assert unproved == set(PROVED_ELSEWHERE)
 
 
+@pytest.mark.sample(law=5)
 def test_each_plan_says_that_it_sets_the_password_and_logs_in_last(operator):
     actions = set()
     for scene in SCENES:
@@ -114,6 +116,7 @@ def test_a_typing_error_sets_nothing(operator, scene):
     assert WRONG not in operator.passwords
 
 
+@pytest.mark.sample(law=5)
 @pytest.mark.parametrize("is_stored", [True, False])
 @pytest.mark.parametrize("scene", [name for name, scene in SCENES.items() if scene[-1] is not None])
 def test_an_outdated_password_is_never_a_plain_success(operator, scene, is_stored):

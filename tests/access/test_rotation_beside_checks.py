@@ -26,6 +26,8 @@ from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
+pytestmark = pytest.mark.extended
+
 USER = "crypto_user"
 NEW = "rotated today"
 KINDS = ("file", "secretsmanager", "ssm")
@@ -93,6 +95,7 @@ def team(tmp_path):
     return Team.at(tmp_path)
 
 
+@pytest.mark.sample(law=5)
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_rotation_between_rounds_costs_no_failed_login(team, kind):
     await team.start(kind)

@@ -20,6 +20,8 @@ from hsmctl.sync.checks import KnownTarget, SyncChecks
 from hsmctl.sync.commands.watch import repeat_check
 from hsmctl.sync.rules.request import SyncRequest
 
+pytestmark = pytest.mark.extended
+
 SINKS = {"billing": "secretsmanager:hsm/billing", "orders": "ssm:/hsm/orders"}
 USERS = ("ops_cu", *SINKS)
 SECONDS = 600

@@ -34,6 +34,8 @@ from hsmctl.screens.state.content.events import read_events
 from hsmctl.screens.state.facts.cluster_progress import read_progress
 from hsmctl.screens.views.log import _link_records as log_records
 
+pytestmark = pytest.mark.extended
+
 NOT_NEEDED = {
     r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",
     r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",

@@ -18,6 +18,8 @@ from hsmctl.change.playbook import checked_by_step
 from hsmctl.change.rules.impact import AFFECTS_OTHERS, Impact
 from hsmctl.change.rules.plan import Effect
 
+pytestmark = pytest.mark.extended
+
 DELETIONS = r"(delete_hsm|delete_cluster|AwsBackups\.delete|objects\.destroy|schedule_key_deletion|change_type)$"
 LET_BACKUPS_EXPIRE = ("backup release", "cluster modify --retention")
 NEED_NO_HOLD = {
@@ -88,6 +90,7 @@ def assert_declared(step, playbook) -> None:
         assert Impact.FINAL in impact, step.action
 
 
+@pytest.mark.sample(law=3)
 def test_every_action_declares_its_impact(tmp_path):
     connection = KmsWorld(tmp_path).hsmctl()
     runners = [entry for noun in _PLAYBOOKS for entry in playbook_of(connection, noun).runners.items()]
@@ -112,6 +115,7 @@ def test_a_script_that_deletes_a_user_lists_the_keys_no_more_often_than_its_dry_
         assert count_listings(world, scene.line) == planned
 
 
+@pytest.mark.sample(law=3, cases=["backup delete *", "key delete data", "user delete ann"])
 @pytest.mark.parametrize("scene", [scene for scene in SCENES if not scene.refusal], ids=str)
 def test_a_command_has_the_guards_of_what_it_does(scene, tmp_path):
     requests = Requests()

@@ -15,6 +15,8 @@ from support.world import CLUSTER
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 
 def has_plan(scene: Scene) -> bool:
     names = {parameter.name for parameter in command_of(scene.line).params}
@@ -132,6 +134,7 @@ def before_its_cause(scene: Scene, folder):
     return replace(scene, before=scene.before[:-1]).set_up(folder / "world")
 
 
+@pytest.mark.sample(law=4, cases=["client configure app1: *", "key delete data: *", "user delete ann: *"])
 @pytest.mark.parametrize("scene", REFUSED, ids=str)
 def test_a_cause_that_arises_after_planning_refuses_the_change(scene, tmp_path):
     states = []
@@ -147,6 +150,7 @@ def test_a_cause_that_arises_after_planning_refuses_the_change(scene, tmp_path):
     assert scene.refusal in ran.err
 
 
+@pytest.mark.sample(law=4, cases=["client configure app1: *", "key delete data: *", "user delete ann: *"])
 @pytest.mark.parametrize("scene", REFUSED, ids=str)
 def test_a_cause_that_arises_before_a_resume_refuses_the_change(scene, tmp_path):
     with before_its_cause(scene, tmp_path) as world:

@@ -13,6 +13,8 @@ from support.host.memory_clients import ADMIN_PASSWORD
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import PromptKind, Secret, Source, SourceKind
 
+pytestmark = pytest.mark.extended
+
 ONLY_READS = "compare-manifest"
 """This step of a restore test has no guard, and a failed prompt must not keep its cluster from being deleted."""
 
@@ -47,6 +49,7 @@ def test_no_change_prompts_once_it_has_started(scene, tmp_path):
     assert [prompt for action, prompt in late_prompts if action != ONLY_READS] == []
 
 
+@pytest.mark.sample(law=4)
 @pytest.mark.parametrize(
     ("line", "kind", "cause", "refusal"),
     [

@@ -3,8 +3,11 @@
 import os
 import signal
 
+import pytest
 from botocore.handlers import BUILTIN_HANDLERS
 from support.forked_runs import KILLED, data, hsmctl, own_lab
+
+pytestmark = pytest.mark.extended
 
 
 def die_when_aws_has_answered() -> None:

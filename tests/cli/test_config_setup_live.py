@@ -22,7 +22,7 @@ from hsmctl.connection import Connection
 from hsmctl.net.io.aws_network import AwsNetwork, InstanceDetails
 from hsmctl.net.rules.aws_query import NetworkFailure
 
-pytestmark = pytest.mark.xdist_group("config-setup")
+pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("config-setup")]
 OPS_CU = "file:lab/secrets/ops_cu"
 BILLING = "file:billing.pin"
 

@@ -8,6 +8,8 @@ from support.forked_runs import hsmctl
 from support.host.changed_cli import change_answers
 from support.lab.rehearsal import rehearsal
 
+pytestmark = pytest.mark.extended
+
 THREE_CHANGES = {
     '"serial-number"': '"serial"',
     '"locked": "false"': '"locked": "no"',

@@ -19,6 +19,8 @@ from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
+pytestmark = pytest.mark.extended
+
 OWN = owned_key(1, "invoices", "crypto_user")
 HEALTHY = owned_key(2, "cards", "payments", attributes={"extractable": True})
 FAULTY = replace(HEALTHY, coverage="inconsistent")

@@ -23,6 +23,8 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import SECTIONS
 from hsmctl.cli.verb import Noun, Verb
 
+pytestmark = pytest.mark.extended
+
 
 def walk(command: click.Command | None, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Noun | Verb]]:
     """A command and all commands below it, each with the words that call it."""

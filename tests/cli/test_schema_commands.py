@@ -28,6 +28,8 @@ from hsmctl.change.storage import Hold
 from hsmctl.cli.view import View
 from hsmctl.token.rules.key import Proof, ProofKind
 
+pytestmark = pytest.mark.extended
+
 FOLDER = help_command.SCHEMAS
 
 COMMANDS = {

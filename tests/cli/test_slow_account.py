@@ -8,6 +8,8 @@ from support.world import HSMS
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 CRON = "sync check --all-clusters --require-keys"
 
 

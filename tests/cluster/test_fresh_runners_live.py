@@ -10,7 +10,7 @@ from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 from support.unavailable import Unavailable
 
-pytestmark = pytest.mark.xdist_group("fresh runners")
+pytestmark = [pytest.mark.extended, pytest.mark.xdist_group("fresh runners")]
 
 
 @pytest.fixture(scope="module")

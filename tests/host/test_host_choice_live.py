@@ -8,6 +8,8 @@ import pytest
 from support.forked_runs import hsmctl
 from support.lab.rehearsal import rehearsal
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def lab():

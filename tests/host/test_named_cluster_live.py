@@ -17,6 +17,8 @@ from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
 
+pytestmark = pytest.mark.extended
+
 STARTS = Path("starts")
 """The hosts on which cloudhsm-cli was started for more than its version, one on each line."""
 ONLY_NOTE = Path("only-note")

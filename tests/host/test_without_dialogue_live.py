@@ -3,10 +3,13 @@
 import json
 import os
 
+import pytest
 from support.advice.follower import Follower
 from support.advice.two_clusters import AdvisedLab
 from support.forked_runs import data, hsmctl
 from support.lab.rehearsal import rehearsal
+
+pytestmark = pytest.mark.extended
 
 
 def test_from_an_empty_home_to_a_repaired_key_and_a_signature():

@@ -7,6 +7,8 @@ import pytest
 from support.routine.jobs import JOBS
 from support.world import ACCOUNT, CLUSTER
 
+pytestmark = pytest.mark.extended
+
 PAGE = (files("hsmctl") / "manual" / "output.md").read_text()
 LINES = PAGE.replace(" --crypto-user billing", "").splitlines()  # the token in memory has one owner
 RECIPE = [line.removeprefix("ensure ") for line in LINES if line.startswith("ensure ")]

@@ -10,6 +10,8 @@ from support.lab.rehearsal import rehearsal
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 HASHES = {"P-384": "sha384", "P-521": "sha512"}
 
 

@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from support.key.killed_copies import Copies, main, spawned
 
+pytestmark = pytest.mark.extended
+
 
 def near(words: Sequence[str], calls: int, environ: Mapping[str, str]) -> tuple[int, str, str]:
     """Run a command in this process, or in its own process if it is to be killed."""

@@ -9,6 +9,8 @@ from support.key.name_law import LABELLING_LINES, LINES, SHAPES, check_labelling
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 KEY_PARAMETERS = [(path.removeprefix("key "), parameter) for path, _, parameter in EVERY if path.startswith("key ")]
 
 
@@ -18,21 +20,25 @@ def site(tmp_path):
         yield site
 
 
+@pytest.mark.sample(law=6)
 def test_every_verb_that_takes_a_key_has_a_line():
     assert {verb for verb, parameter in KEY_PARAMETERS if parameter.name in ("key", "keys", "by")} == set(LINES)
 
 
+@pytest.mark.sample(law=6)
 def test_every_verb_that_gives_a_label_has_a_line_and_the_override():
     labelling = {verb for verb, parameter in KEY_PARAMETERS if parameter.name == "label"} | {"copy"}
     assert labelling == {*LABELLING_LINES, "cert import"}  # a certificate is meant to have the label of a key
     assert labelling == {verb for verb, parameter in KEY_PARAMETERS if parameter.name == "allow_duplicate"}
 
 
+@pytest.mark.sample(law=6, cases=["doubled*"])
 @pytest.mark.parametrize("shape", SHAPES)
 def test_every_verb_takes_the_named_key_or_refuses(site, shape):
     check_shape(site, shape)
 
 
+@pytest.mark.sample(law=6, cases=["secret"])
 @pytest.mark.parametrize("holder", ["secret", "private", "public"])
 def test_no_verb_gives_the_label_of_an_unrelated_key(site, holder):
     for verb in LABELLING_LINES:

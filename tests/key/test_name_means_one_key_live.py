@@ -21,7 +21,7 @@ from support.key.name_law import (
 
 from hsmctl.base.errors import ExitCode
 
-pytestmark = pytest.mark.time_limit(1800)  # a test runs up to sixty commands
+pytestmark = [pytest.mark.extended, pytest.mark.time_limit(1800)]  # a test runs up to sixty commands
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,10 @@
 
 from collections import Counter
 
+import pytest
 from support.forked_runs import data, hsmctl, own_lab
+
+pytestmark = pytest.mark.extended
 
 KEY = "db-kek-000"
 

@@ -8,6 +8,8 @@ from hsmctl.lab.configuration import Options, create_configuration
 from hsmctl.lab.context import ordinary_context, write_context
 from hsmctl.lab.folder import LabFolder
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     ("options", "has_password"),

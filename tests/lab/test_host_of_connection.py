@@ -3,8 +3,12 @@
 import os
 import socket
 
+import pytest
+
 from hsmctl.lab.client.host_of_connection import host_of_connection
 from hsmctl.lab.folder import LabFolder
+
+pytestmark = pytest.mark.extended
 
 
 def test_a_connection_of_the_supervisor_is_of_no_client_host(tmp_path):

@@ -12,6 +12,8 @@ from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def lab():

@@ -15,6 +15,8 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.lab.aws.network_edits import EC2_EDITS
 from hsmctl.lab.aws.protocol import AwsError
 
+pytestmark = pytest.mark.extended
+
 ENTRY = {"NetworkAclId": "acl-h", "RuleNumber": "7", "Protocol": "-1", "RuleAction": "allow", "CidrBlock": "10.0.0.0/8"}
 ROUTE = {"RouteTableId": "rtb-h", "DestinationCidrBlock": "10.1.0.0/16", "VpcPeeringConnectionId": "pcx-1"}
 

@@ -12,6 +12,8 @@ from hsmctl.base.softhsm import explain_missing_softhsm
 from hsmctl.lab import folder_owner
 from hsmctl.lab.commands import check_machine
 
+pytestmark = pytest.mark.extended
+
 
 def test_the_lab_refuses_macos(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform, "system", lambda: "Darwin")

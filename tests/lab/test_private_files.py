@@ -2,7 +2,11 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from hsmctl.lab.folder import write_private
+
+pytestmark = pytest.mark.extended
 
 
 def test_several_writers_of_one_file_all_succeed(tmp_path):

@@ -7,6 +7,8 @@ from support.forked_runs import data, hsmctl, own_folder, own_lab
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("account", ["nobody", "no-such-account"])
 def test_the_keys_are_checked_through_the_local_client(monkeypatch, account):

@@ -18,6 +18,8 @@ from hsmctl.lab.slow_profile import (
 )
 from hsmctl.lab_client.io.lab_program import LabProgram
 
+pytestmark = pytest.mark.extended
+
 THOUSAND_KEYS = [{}] * 1000
 
 

@@ -26,6 +26,8 @@ from hsmctl.lab_client.values import LabOptions
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
+pytestmark = pytest.mark.extended
+
 OPTIONS = LabOptions(hsms=3, zones=2, seed_keys=0)
 
 

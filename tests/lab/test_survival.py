@@ -29,7 +29,10 @@ UP_SECONDS, WORK_SECONDS = 3.0, 1.5
 """The latest time of a kill, in seconds."""
 LEGAL = (0, 3, 5, 7)
 """Allowed exit codes of a command during a kill: success, unknown, conflict, refused by the HSM."""
-pytestmark = pytest.mark.parametrize("rounds", [1, pytest.param(ROUNDS, marks=pytest.mark.slow)], ids=["once", "often"])
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.parametrize("rounds", [1, pytest.param(ROUNDS, marks=pytest.mark.slow)], ids=["once", "often"]),
+]
 _log = logging.getLogger(__name__)
 
 

@@ -9,6 +9,8 @@ from support.forked_runs import data, hsmctl, own_lab
 
 from hsmctl.cluster.rules.audit_log import find_missing_entries, parse_audit_entry
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def cluster():

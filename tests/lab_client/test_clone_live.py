@@ -5,8 +5,11 @@ import os
 import subprocess
 from pathlib import Path
 
+import pytest
 from support.forked_runs import hsmctl
 from support.lab.rehearsal import rehearsal
+
+pytestmark = pytest.mark.extended
 
 
 def test_a_copy_follows_sharing_labels_attributes_and_deletions():

@@ -11,6 +11,8 @@ from support.model.walk import Scene, Setting, walking
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def scene():

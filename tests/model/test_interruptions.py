@@ -12,6 +12,8 @@ from support.sample_cluster import ZONES
 from hsmctl.aws.cluster import HsmState
 from hsmctl.connection import Connection
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def scene():

@@ -4,6 +4,8 @@ import pytest
 from support.key.key_sites import token_site
 from support.key.name_walk import walk
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 30))])
 def test_what_is_encrypted_decrypts_and_what_is_signed_verifies(tmp_path, seed):

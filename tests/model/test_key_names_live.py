@@ -4,6 +4,8 @@ import pytest
 from support.key.key_sites import cluster_site
 from support.key.name_walk import walk
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.time_limit(1800)  # about a hundred commands
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))])

@@ -12,6 +12,8 @@ from support.model import changes
 from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, lacks_key, with_fault
 from support.model.timeline import MINUTE
 
+pytestmark = pytest.mark.extended
+
 DELETION = re.compile(
     r"hsmctl ((?:hsm remove|hsm replace|cluster scale|operation resume)"
     r"(?: (?:hsm-\w+|cluster-\w+|orders|\w{26}))*(?: --[\w-]+(?: '[^']*'| \w[\w-]*)?)*)"
@@ -55,6 +57,7 @@ def advised(fault, setting, stage):
         yield scene, sorted({line for line in DELETION.findall(printed) if not re.search(r" (REASON|N)\b", line)})
 
 
+@pytest.mark.sample(law=9, cases=["lacks_key-key store-added"])
 @pytest.mark.parametrize(
     ("fault", "setting", "stage"),
     [

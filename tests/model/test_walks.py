@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
 from support.model.walk import ACTIONS, REPAIR_SITUATIONS, SITUATIONS, drawn_with_repairs, judge_walks
+
+pytestmark = pytest.mark.extended
 
 SEEDS = (6601, 6602, 6604, 6607, 6612, 6620, 6624, 6659, 6660, 6668, 6694)
 """Between them they take every kind of step, and reach each situation twice. Other weights need other seeds."""

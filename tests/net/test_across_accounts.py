@@ -24,6 +24,8 @@ from hsmctl.net.query_accounts import MAX_SEARCHED_ACCOUNTS
 from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.endpoint import parse_client
 
+pytestmark = pytest.mark.extended
+
 
 def run(organization, accounts, *words):
     return hsmctl(organization.world(), *words, context=organization.context(accounts))

@@ -23,6 +23,8 @@ from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKin
 from hsmctl.net.rules.finding import FindingCode, NetVerdict
 from hsmctl.net.rules.missing_data import ACTIONS
 
+pytestmark = pytest.mark.extended
+
 TRANSIT = {kind for kind in NetworkKind if kind.startswith(("Transit", "Tgw"))}
 HYBRID = {kind for kind in NetworkKind if kind.startswith(("Vpn", "Dx", "Vif", "Virtual"))}
 

@@ -16,6 +16,8 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.missing_data import ACTIONS
 
+pytestmark = pytest.mark.extended
+
 Spot = tuple[Any, Any, str]
 """A container, a key in it, and the path to it."""
 SECTIONS = sorted(set(ACTIONS) - {"Hsms", "Instances", "NatGateways", "PrefixLists"})

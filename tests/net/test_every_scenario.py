@@ -22,6 +22,8 @@ from hsmctl.net.rules.aws_query import NetworkKind
 from hsmctl.net.rules.fix_effects import EFFECTS, UNTRIED
 from hsmctl.net.rules.links import links_verdict
 
+pytestmark = pytest.mark.extended
+
 IN_A_VPC = [name for name in NAMES if scenario(name)["client"]["kind"] == "eni"]
 
 
@@ -117,6 +119,7 @@ def test_a_summary_route_changes_no_healthy_scenario(name: str) -> None:
     assert verdicts(add_summary(scenario(name))) == verdicts(scenario(name))
 
 
+@pytest.mark.sample(law=7, cases=["peering-*-the client's range", "transit-*-the client's range"])
 @pytest.mark.parametrize("start", ["10.44", "10.1"], ids=["another range", "the client's range"])
 @pytest.mark.parametrize("name", NAMES)
 def test_no_fix_makes_the_path_of_another_client_worse(name: str, start: str) -> None:
@@ -133,6 +136,7 @@ def test_no_fix_makes_the_path_of_another_client_worse(name: str, start: str) ->
         assert new.verdict.rank <= old.verdict.rank
 
 
+@pytest.mark.sample(law=7)
 def test_every_command_that_a_rule_can_propose_is_tried_or_excused() -> None:
     source = "".join(path.read_text() for path in Path(rules.__file__).parent.glob("*.py"))
     changing = "create|delete|replace|modify|update|enable|disable|accept|attach|detach|associate|revoke|start"

@@ -29,6 +29,8 @@ from support.net.transit_rows import routes
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode
 
+pytestmark = pytest.mark.extended
+
 SITE = {"kind": "cidr", "addr": "192.168.0.0/16"}
 
 

@@ -22,6 +22,8 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode, NetVerdict
 
+pytestmark = pytest.mark.extended
+
 VPC_SECTIONS = ("Vpcs", "Subnets", "RouteTables", "NetworkAcls", "NetworkInterfaces")
 ADDRESS = {"kind": "ip", "addr": "10.1.11.5"}
 

@@ -12,6 +12,8 @@ from hsmctl.net.rules.explain import PathQuery
 from hsmctl.net.rules.explain import explain as explain_alone
 from hsmctl.net.rules.finding import NetVerdict
 
+pytestmark = pytest.mark.extended
+
 
 def same_as_alone(document):
     inquiry = load(document)

@@ -13,6 +13,8 @@ from support.fork_server import LATEST_METRICS_ONLY
 
 from hsmctl.lab.aws.cloudwatch import NAMESPACE
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def player(tmp_path: Path) -> Iterator[play.Player]:

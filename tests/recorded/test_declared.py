@@ -8,6 +8,8 @@ from recorded import declared, play
 
 from hsmctl.app.root import root
 
+pytestmark = pytest.mark.extended
+
 DECLARED = {release: (play.DATA / release / "declared.txt").read_text().splitlines() for release in play.RELEASES}
 SHARED = DECLARED[play.RELEASES[0]][0]
 TRAILING_CLUSTER = ("key export ", "client configure ", "client fix ")

@@ -32,6 +32,8 @@ from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.screens.state.commands.command_list import ALL
 
+pytestmark = pytest.mark.extended
+
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}

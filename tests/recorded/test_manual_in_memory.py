@@ -40,6 +40,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.integration.io.shell_host import ServiceHosts
 
+pytestmark = pytest.mark.extended
+
 EXAMPLE_OPERATION = "01MB3H1VRAK7K1AQT8TS74818J"
 
 

@@ -1,9 +1,12 @@
 """The manual's "Initialize step by step", followed as printed on an empty lab with closed security groups."""
 
+import pytest
 from support.forked_runs import Operator
 from support.lab.rehearsal import rehearsal
 from support.manual_page import PASSPHRASE, ManualPage, prepare_reader
 from support.shown_output import compares_output
+
+pytestmark = pytest.mark.extended
 
 CONFIG = "prod.toml"
 READER = Operator({"": PASSPHRASE}, confirms=True)

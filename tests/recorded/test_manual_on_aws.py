@@ -19,6 +19,8 @@ from support.shown_output import compares_output
 
 from hsmctl.cluster.io.certificate_chain import PUBLISHED_ROOTS
 
+pytestmark = pytest.mark.extended
+
 CONFIG = "prod.toml"
 EXAMPLE_HSM = "hsm-a2b3c4d5e6f"
 EXAMPLE_BACKUP = "backup-q2w3e4r5t6y"

@@ -3,6 +3,8 @@
 import pytest
 from recorded import play
 
+pytestmark = pytest.mark.extended
+
 
 def seen(then: object, now: object, **more: object) -> list[str]:
     """The paths of what a program that read the answer then would miss."""

@@ -33,6 +33,8 @@ from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
+pytestmark = pytest.mark.extended
+
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
 PASSWORD_OF_PAY = '{ pay = { file = "../passwords/pay" } }'
 """From 0.3.0 on, the manifest and the baseline have the keys of this second crypto user."""

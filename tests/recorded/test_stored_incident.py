@@ -14,6 +14,8 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import ExitCode
 from hsmctl.connection import Connection
 
+pytestmark = pytest.mark.extended
+
 TEAM = f"HSMCTL_SHARED_STATE={lab_bucket.URL} "
 MACHINES = {
     "alone": "HSMCTL_STATE_HOME=alone ",

@@ -15,6 +15,8 @@ from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.plan_text import plan_lines
 
+pytestmark = pytest.mark.extended
+
 
 def test_the_error_of_a_form_names_the_context():
     with pytest.raises(Conflict) as raised:

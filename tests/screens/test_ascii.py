@@ -19,6 +19,8 @@ from hsmctl.screens.widgets.theme import default_theme
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.verdict import SyncVerdict
 
+pytestmark = pytest.mark.extended
+
 
 def test_every_cell_and_verdict_has_a_sign_and_every_sign_a_role() -> None:
     assert [cell for cell in Cell if cell.mark is Mark.UNREADABLE] == [Cell.UNREADABLE]  # the default sign

@@ -16,6 +16,8 @@ from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.time_limit import TimeLimit, apply_limit
 from hsmctl.screens.state.background.background_threads import THREADS, call, stream, wait_for
 
+pytestmark = pytest.mark.extended
+
 
 async def test_a_value_and_an_error_come_back() -> None:
     assert await call(lambda: 7) == 7

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from support.initialization import certificates
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, NOW, World
 
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.host.rules.mtls import Anchor
+
+pytestmark = pytest.mark.extended
 
 
 def world_with_anchor(days):

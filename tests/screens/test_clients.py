@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
+import pytest
 from support.screens.stage import opened
 from support.state.remembered import keep
 from support.world import CLUSTER, HSMS, NOW, FakePlane, World, aws_context, three_hsms
@@ -26,6 +27,8 @@ from hsmctl.screens.state.content.client_rows import (
     read_probes,
 )
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+
+pytestmark = pytest.mark.extended
 
 APP1 = ClientEntry(name="app1", host="app1")
 APP2 = ClientEntry(name="app2", host="app2")

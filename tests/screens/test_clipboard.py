@@ -4,6 +4,8 @@ import pytest
 
 from hsmctl.screens.widgets.clipboard import copy_with_program
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     ("exit_codes", "ssh", "is_copied"),

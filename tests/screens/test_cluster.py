@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from support.screens.stage import opened
 from support.status.timeline_world import event
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
@@ -11,6 +12,8 @@ from support.world_faults import FAULTS, healthy
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Unreachable
+
+pytestmark = pytest.mark.extended
 
 
 async def test_certificates_are_chains_and_backups_have_their_age() -> None:

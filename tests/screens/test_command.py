@@ -33,6 +33,8 @@ from hsmctl.screens.views.timeline.screen import TimelineScreen
 from hsmctl.screens.views.user import UserScreen
 from hsmctl.screens.widgets.prompt import CommandLine
 
+pytestmark = pytest.mark.extended
+
 SCREENS = (
     FleetScreen,
     ClusterScreen,

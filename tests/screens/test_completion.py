@@ -21,6 +21,8 @@ from hsmctl.screens.widgets import form_window as windows
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
 
+pytestmark = pytest.mark.extended
+
 
 def test_tab_goes_through_what_fits_and_ends_where_it_is_whole() -> None:
     completion = Completion(lambda typed: [each for each in ("tls-a", "tls-b", "kek") if each.startswith(typed)])

@@ -17,6 +17,8 @@ from hsmctl.cli.change import confirm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, deleted_name
 
+pytestmark = pytest.mark.extended
+
 LONG = Plan(
     title="scale",
     region=REGION,

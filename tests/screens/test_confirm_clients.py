@@ -8,6 +8,8 @@ import pytest
 from support.screens.stage import staged
 from support.world import CLUSTER, World
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("ticked", [True, False])
 async def test_hosts_are_updated_unless_the_box_is_cleared(tmp_path: Path, ticked: bool) -> None:

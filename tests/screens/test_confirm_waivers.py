@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import click
+import pytest
 from support.changes.meanwhile import interrupt
 from support.screens.stage import Stage, staged
 from support.state.remembered import keep, said
@@ -30,6 +31,8 @@ from hsmctl.net.rules.last_path import no_client_cut_off
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.state.io.hold_files import FileHolds
 from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
+
+pytestmark = pytest.mark.extended
 
 
 async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps(tmp_path: Path) -> None:

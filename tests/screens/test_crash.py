@@ -14,6 +14,8 @@ from support.world import World
 
 from hsmctl.screens.app import HsmctlApp
 
+pytestmark = pytest.mark.extended
+
 PROGRAM = """
 import sys
 sys.path[:0] = {path!r}

@@ -26,6 +26,8 @@ from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.screens.views.kms import KMS_FORMS
 from hsmctl.screens.widgets.form_window import FormWindow
 
+pytestmark = pytest.mark.extended
+
 Seen = str | Callable[[Stage], bool]
 """What is on the screen after the command, or another effect."""
 

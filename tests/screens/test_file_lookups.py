@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from threading import Event
 
+import pytest
+
 from hsmctl.screens.state.background.file_lookups import FileLookups
+
+pytestmark = pytest.mark.extended
 
 
 def test_a_folder_that_hangs_is_asked_once_and_others_still_answer():

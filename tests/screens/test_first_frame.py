@@ -6,12 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support.screens.stage import opened
 from support.world import World
 from textual.screen import Screen
 
 from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.frame.base_screen import BaseScreen
+
+pytestmark = pytest.mark.extended
 
 
 class Watched(HsmctlApp):

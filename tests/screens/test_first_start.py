@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
 from support.screens.stage import Stage
 from support.world import World
 
@@ -18,6 +19,8 @@ from hsmctl.base.settings.loader import load
 from hsmctl.cli.output import Output
 from hsmctl.cli.session import Session
 from hsmctl.screens.first_start import FirstStartApp
+
+pytestmark = pytest.mark.extended
 
 PROFILES = """
 [default]

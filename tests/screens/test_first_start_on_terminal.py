@@ -3,6 +3,8 @@
 import pytest
 from support.screens.real_terminal import real_terminal
 
+pytestmark = pytest.mark.extended
+
 PROFILES = """
 [default]
 region = us-west-2

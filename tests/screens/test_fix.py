@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.stage import opened
 from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS
@@ -12,6 +13,8 @@ from hsmctl.base.fix import Fix
 from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.screens.frame.fix import fix_action
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
+
+pytestmark = pytest.mark.extended
 
 FORMS = {
     f"hsm add {CLUSTER} --zone eu-central-1b --allow-degraded 'replacing it' --update-clients": {

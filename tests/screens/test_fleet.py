@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
+import pytest
 from support.screens.stage import opened, staged
 from support.world import CLUSTER, HSMS, FakePlane, World, lab_context, three_hsms
 
@@ -12,6 +13,8 @@ from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.entries import TokenEntry
+
+pytestmark = pytest.mark.extended
 
 AWS = Context(
     name="prod",

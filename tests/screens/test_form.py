@@ -22,6 +22,8 @@ from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.field_controls import Choice
 from hsmctl.screens.widgets.form_window import FormWindow
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("command", [command for command in KEYS if command.form], ids=lambda each: each.name)
 def test_a_form_has_what_the_command_takes_and_changes_only_what_that_changes(command: UiCommand) -> None:

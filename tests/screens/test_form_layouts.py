@@ -27,6 +27,8 @@ from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.picks import subnet_pick
 from hsmctl.screens.forms.registry import layout_for
 
+pytestmark = pytest.mark.extended
+
 ORDINARY = replace(lab_context(), kind=ContextKind.AWS, name="prod", subnets={"eu-central-1a": "subnet-a"})
 READY = Backup(backup_id="backup-ready", state=BackupState.READY, cluster_id=CLUSTER)
 DELETED = Backup(backup_id="backup-deleted", state=BackupState.PENDING_DELETION, cluster_id=CLUSTER)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.stage import opened
 
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer
 from hsmctl.base.errors import UsageError
 from hsmctl.screens.widgets.form_window import FormWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_the_field_with_the_cursor_is_never_behind_the_help_and_the_buttons() -> None:

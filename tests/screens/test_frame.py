@@ -13,6 +13,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.tabs import ViewTabs
 from hsmctl.screens.widgets.theme import THEMES, mixed_colours
 
+pytestmark = pytest.mark.extended
+
 
 async def test_digits_and_habitual_names_open_the_screens():
     async with opened() as stage:

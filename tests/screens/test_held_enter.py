@@ -15,6 +15,8 @@ from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.window import ReadingWindow, Window
 
+pytestmark = pytest.mark.extended
+
 FORM = Form(path=("key", "generate"), title="Generate key", help="", fields=(), changes=True, plans=False)
 WINDOWS = {
     "AllowWindow": lambda app: AllowWindow(app.session.arming, "lab"),

@@ -13,6 +13,8 @@ from hsmctl.screens.forms.waiver import add_waivers, typed_waivers
 from hsmctl.screens.state.content.key_rows import key_rows, list_keys
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 
+pytestmark = pytest.mark.extended
+
 TODAY = NOW.date()
 VALUES = {"reason": ["moves to B"], "until": [str(TODAY)], "KY-01": ["yes"], "KY-03": ["yes"], "scope": ["label"]}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from threading import Event
 
+import pytest
 from support.screens.stage import staged
 from support.token.token_fake import FakeObjects
 from support.world import CLUSTER, HSMS, NOW, World, aes
@@ -16,6 +17,8 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.plan_result import result_lines
 from hsmctl.screens.widgets.result_window import ResultWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_disable_the_keys(tmp_path):

@@ -33,6 +33,8 @@ from hsmctl.token.rules.key_pairs import KeyGroup
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, USES, attributes_for
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(autouse=True)
 def _in_an_empty_folder(tmp_path, monkeypatch):

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from support.screens.stage import opened
 from support.sync.applications import context_with_passwords, hold_keys, owned_key
 from support.world import CLUSTER, World, three_hsms
@@ -11,6 +12,8 @@ from hsmctl.screens.state.content.key_rows import CliListing, key_rows, list_key
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
+
+pytestmark = pytest.mark.extended
 
 SHARED = owned_key(1, "invoices", "billing", shared={"crypto_user": "full"}, attributes={"encrypt": True})
 LEDGER = owned_key(2, "ledger", "billing", attributes={"encrypt": True})

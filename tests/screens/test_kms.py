@@ -1,7 +1,10 @@
 """The KMS screen shows why a key store failed, offers its repair, and says what it could not read."""
 
+import pytest
 from support.kms.kms_world import KmsWorld
 from support.screens.stage import staged
+
+pytestmark = pytest.mark.extended
 
 
 async def test_a_failed_key_store_is_explained_and_its_repair_offered(tmp_path):

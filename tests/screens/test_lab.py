@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.stage import opened
 from support.world import HSMS, World
 
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.lab_client.values import LabFault
+
+pytestmark = pytest.mark.extended
 
 
 async def test_processes_are_shown_with_what_they_suffer_from() -> None:

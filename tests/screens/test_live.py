@@ -30,6 +30,8 @@ from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 from hsmctl.token.io.pin_breaker import FileBreaker
 
+pytestmark = pytest.mark.extended
+
 ALL_TABS = ("overview", "cluster", "key", "sync", "net", "user", "backups", "clients", "kms", "fleet")
 TABS_BY_TOPIC = {
     "keys": {"key", "sync"},

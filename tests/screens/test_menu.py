@@ -12,6 +12,8 @@ from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.commands.command import Offer, UiCommand
 from hsmctl.screens.state.commands.menu_search import begins_an_entry, matching_offers
 
+pytestmark = pytest.mark.extended
+
 OFFERS = (
     Offer(UiCommand("drill", "restore it in a temporary cluster", label="test a restore"), ("T",), ""),
     Offer(UiCommand("undelete", "restore a deleted backup", label="restore deleted"), (), "it is not deleted"),

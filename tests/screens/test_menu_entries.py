@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from importlib import import_module
 
+import pytest
 from support.verb_table import VERBS
 
 from hsmctl.app import forms
@@ -12,6 +13,8 @@ from hsmctl.app.root import MODULES
 from hsmctl.cli.verb import Noun
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.frame.unavailable_command import is_shell_only
+
+pytestmark = pytest.mark.extended
 
 NOUNS = ("cluster", "hsm", "backup", "client", "user", "quorum", "mtls", "login", "sync", "net", "key", "token")
 OWN_WAYS = {verb: row.on_screen for verb, row in VERBS.items() if row.on_screen}

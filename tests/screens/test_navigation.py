@@ -27,6 +27,8 @@ from hsmctl.screens.widgets.detail import fact_lines
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.plot import bar_line, values_by_column
 
+pytestmark = pytest.mark.extended
+
 
 def burst(stage, text):
     names = {"\r": "enter", ":": "colon", "/": "slash", " ": "space", "-": "minus", "!": "exclamation_mark"}

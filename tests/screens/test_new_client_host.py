@@ -16,6 +16,8 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.password.passwords import Passwords
 from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, TypedSettings
 
+pytestmark = pytest.mark.extended
+
 TYPED = {"host": ("app2",), "ssh": ("ec2-user@10.0.0.8",), "source": ("10.0.0.8",), "sudo": ("yes",)}
 
 

@@ -18,6 +18,8 @@ from hsmctl.screens.frame.fix import problem_action
 from hsmctl.screens.widgets.approval_window import ApprovalWindow
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
 
+pytestmark = pytest.mark.extended
+
 
 async def test_a_step_outside_the_ui_is_shown_and_copied(tmp_path):
     world = healthy()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
 from support.suggested_commands import parsed
@@ -16,6 +17,8 @@ from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.commands.command_list import COMMON
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.sync.holds import ClusterHolds
+
+pytestmark = pytest.mark.extended
 
 FIXES = {
     f"sync hold set {CLUSTER} --reason 'keys differ'": "keys differ",

@@ -13,6 +13,8 @@ from hsmctl.base.errors import Denied, PinRefused, Unreachable
 from hsmctl.base.settings import ContextKind
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
 
+pytestmark = pytest.mark.extended
+
 TABS = ("key", "sync", "net", "user", "backups", "clients", "kms", "cluster", "overview")
 EXPIRED = Denied("AWS session expired", "ExpiredToken", "aws sso login")
 

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from threading import Event
 
+import pytest
 from support.screens.operation_world import BEGUN, with_operation
 from support.screens.stage import Stage, staged
 from support.status.timeline_world import event
@@ -24,6 +25,8 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.facts.running_change import RunningChange, with_event
 from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_nothing_changes_before_arming(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.screens.views.overview.panels import capacity_lines
 from hsmctl.state.rules.past_check import PastCheck
 
+pytestmark = pytest.mark.extended
+
 
 def started(world, size=(120, 40), *, context=None, folder=None, **options):
     connection = world.hsmctl(context, **({"folder": folder} if folder else {}))

@@ -14,6 +14,8 @@ from hsmctl.screens.widgets import password_window
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.result_window import ResultWindow
 
+pytestmark = pytest.mark.extended
+
 
 async def test_what_is_typed_reaches_the_service_and_not_the_screen() -> None:
     async with opened() as stage:

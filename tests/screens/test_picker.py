@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.screens.stage import opened
 
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer, Pick
 from hsmctl.screens.widgets.form_window import FormWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_picking_with_the_keyboard(tmp_path: Path) -> None:

@@ -17,6 +17,8 @@ from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.widgets.theme import SCREEN_CSS
 
+pytestmark = pytest.mark.extended
+
 
 async def test_a_screen_is_drawn_once_everything_has_answered() -> None:
     picture = await draw_screen(HsmctlApp(World().hsmctl()), "sync", (100, 30), [])

@@ -21,6 +21,8 @@ from hsmctl.screens.forms.advised_settings import set_advised, settings_form
 from hsmctl.screens.state.facts.step_counter import numbered_rows
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
+pytestmark = pytest.mark.extended
+
 CREATE = Step(action=ClusterAction.CREATE_CLUSTER, says="create it")
 PLAN = Plan(title="add", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CREATE,))
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 from threading import Event
 from types import SimpleNamespace
 
+import pytest
 from support.screens.operation_world import with_operation
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, aws_context, three_hsms
@@ -19,6 +20,8 @@ from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.commands.action_groups import ROW_COMMANDS_BY_SCREEN
 from hsmctl.screens.state.commands.command import ArgumentKind
 from hsmctl.screens.state.facts.running_change import change_from_journal
+
+pytestmark = pytest.mark.extended
 
 
 async def test_clusters_has_the_panels_of_the_overview_and_z_enlarges_each():

@@ -20,6 +20,8 @@ from hsmctl.screens.state.facts.step_counter import numbered_rows, position_text
 from hsmctl.screens.state.settings.typed_settings import CA_FILE, HOSTS, shell_line
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
+pytestmark = pytest.mark.extended
+
 
 def addition(zones):
     return World().hsmctl().use(Hsms).plan_add(three_hsms(), zones, {})

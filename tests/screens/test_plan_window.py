@@ -22,6 +22,8 @@ from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import cost_lines
 from hsmctl.sync.holds import ClusterHolds
 
+pytestmark = pytest.mark.extended
+
 CREATE = Step(action=ClusterAction.CREATE_HSM, says="create an HSM")
 WAIT = Step(action=ClusterAction.WAIT_HSM, says="wait", effect=Effect.WAIT)
 ADMIN = SecretQuestion(prompt=Prompt(PromptKind.PASSWORD, "admin"))

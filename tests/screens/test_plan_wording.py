@@ -18,6 +18,8 @@ from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.plan_text import step_lines
 
+pytestmark = pytest.mark.extended
+
 WORDING = PlanWording(CLUSTER, "orders")
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.stage import opened
 from support.world import World
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied
 from hsmctl.posture.rules.identity import PolicyStatement
+
+pytestmark = pytest.mark.extended
 
 
 async def test_broken_rules_are_first_with_why_and_the_next_step() -> None:

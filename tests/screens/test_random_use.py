@@ -18,6 +18,8 @@ from hsmctl.screens.widgets.key_queue import _wait_until_handled
 from hsmctl.screens.widgets.wait_window import WaitWindow
 from hsmctl.screens.widgets.window import Window
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.usefixtures("every_frame")
 async def test_a_short_random_session(tmp_path, monkeypatch, seed):

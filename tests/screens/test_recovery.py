@@ -1,7 +1,10 @@
 """The recovery screen shows the report, capacity and the loss of each zone."""
 
+import pytest
 from support.screens.stage import opened
 from support.world import CLUSTER, World
+
+pytestmark = pytest.mark.extended
 
 
 async def test_all_parts_are_shown_with_the_next_step():

@@ -12,6 +12,8 @@ from support.world_faults import FAULTS, Fault, healthy
 
 from hsmctl.base.settings import ContextKind
 
+pytestmark = pytest.mark.extended
+
 
 def _old_address(world) -> None:
     keep(world, said("addresses", "app1", "app1 has an old address"))

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import FAULTS, SICK, healthy
@@ -13,6 +14,8 @@ from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 from hsmctl.sync.rules.repair_list import Repair, RepairRow, finish_repair
 from hsmctl.sync.rules.situation import Situation
+
+pytestmark = pytest.mark.extended
 
 WITHOUT_FIRST = Situation(cluster=replace(three_hsms(), hsms=three_hsms().hsms[1:]), now=NOW)
 

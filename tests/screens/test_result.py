@@ -28,6 +28,8 @@ from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.screens.widgets.operation_strip import strip_lines
 from hsmctl.screens.widgets.result_window import ResultWindow, suggested_name
 
+pytestmark = pytest.mark.extended
+
 PEM = f"-----BEGIN PUBLIC KEY-----\n{'A' * 200}\n-----END PUBLIC KEY-----\n"
 
 

@@ -13,6 +13,8 @@ from support.world import CLUSTER, World, aes, three_hsms
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.commands.command_list import NOUNS
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize(
     "sizes",

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 from support.net.connectivity import scenario
 from support.net.network_world import SnapshotNetwork, cluster_of
 from support.screens.stage import NEVER, opened, staged
@@ -26,6 +27,8 @@ from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.check_sources import default_levels
 from hsmctl.sync.checks import SyncChecks
+
+pytestmark = pytest.mark.extended
 
 APP1 = ClientEntry(name="app1", host="app1.internal")
 PROD = Context(name="prod", clients=(APP1,), user="crypto_user", password=Source(SourceKind.PROMPT))

@@ -23,6 +23,8 @@ from hsmctl.screens.widgets.prompt import CommandLine
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.theme import validate_theme as checked_theme
 
+pytestmark = pytest.mark.extended
+
 AWS = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="eu-central-1")
 
 

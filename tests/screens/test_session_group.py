@@ -18,6 +18,8 @@ from hsmctl.connection import Connection
 from hsmctl.screens.state.session.session_group import UnopenedContext, open_contexts
 from hsmctl.screens.state.words.short_names import region_word
 
+pytestmark = pytest.mark.extended
+
 PROD = Context(name="prod", kind=ContextKind.AWS, account_id="111122223333", region="us-east-1", protect=True)
 STAGING = replace(PROD, name="staging", region="eu-central-1", protect=False)
 

@@ -20,6 +20,8 @@ from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.password_window import password_asker
 
+pytestmark = pytest.mark.extended
+
 REGION = "eu-central-1"
 TYPED = {
     "name": ("prod-admin",),

@@ -20,6 +20,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.repair_list import Repair
 
+pytestmark = pytest.mark.extended
+
 SCREENS = Path(signs.__file__).parents[2]
 TICKS = {mark.name for mark in Mark if mark.tone is Tone.GOOD}
 OWN_TICKS = {

@@ -14,6 +14,8 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.screens.app import HsmctlApp
 
+pytestmark = pytest.mark.extended
+
 SIZES = [pytest.param((80, 24), id="80x24"), pytest.param((120, 40), id="120x40")]
 Compare = Callable[..., bool]
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from threading import Event
 
+import pytest
 from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, HSMS, FakeToken, FakeTokens, World, aes, hsm, seed_keys, three_hsms
 
@@ -16,6 +17,8 @@ from hsmctl.base.errors import Unreachable
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica
+
+pytestmark = pytest.mark.extended
 
 
 async def test_a_missing_key_is_the_first_row_with_a_cross_under_its_replica() -> None:

@@ -14,6 +14,8 @@ from hsmctl.screens.widgets.column import TableColumn, fit_spans, merge_spans, w
 from hsmctl.screens.widgets.glyph import ROLES, TextRole
 from hsmctl.screens.widgets.table import Table
 
+pytestmark = pytest.mark.extended
+
 
 class Counted:
     """Items that count how often they are drawn."""

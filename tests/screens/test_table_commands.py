@@ -15,6 +15,8 @@ from hsmctl.screens.frame.export import file_name, format_of_path, format_record
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.table import SortOrder, natural_key, sorted_by
 
+pytestmark = pytest.mark.extended
+
 
 def keys(*labels: str) -> World:
     """A lab with these keys on every HSM."""

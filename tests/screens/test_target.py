@@ -18,6 +18,8 @@ from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
+pytestmark = pytest.mark.extended
+
 WITH_HOST = replace(aws_context(), clients=(ClientEntry(name="app10", host="app10"),))
 
 

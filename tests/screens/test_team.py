@@ -1,5 +1,6 @@
 """The screens of teams and fleets: locks and operations of other machines, and the conditions of alerts."""
 
+import pytest
 from support.screens.stage import opened, staged
 from support.state.team_world import TeamWorld
 from support.world import CLUSTER, ZONES, World, three_hsms
@@ -7,6 +8,8 @@ from support.world import CLUSTER, ZONES, World, three_hsms
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.errors import Denied
 from hsmctl.cluster.hsms import Hsms
+
+pytestmark = pytest.mark.extended
 
 
 async def test_the_work_of_another_machine_is_shown_until_the_bucket_fails(tmp_path):

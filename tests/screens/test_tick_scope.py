@@ -14,6 +14,8 @@ from hsmctl.screens.state.content.key_rows import key_rows, list_keys, read_repo
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def scene(tmp_path):

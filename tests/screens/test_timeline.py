@@ -21,6 +21,8 @@ from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions
 from hsmctl.status.rules.timeline import EventSource, Importance, audit_log_events, convert_trail_event
 
+pytestmark = pytest.mark.extended
+
 
 def _world() -> World:
     world = World()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from support.screens.stage import opened
 from support.world import CLUSTER, World
 from textual.widgets import Button
@@ -10,6 +11,8 @@ from textual.widgets._toast import Toast
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.window import TextWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_toasts_are_shown_whole_however_long_their_titles_are() -> None:

@@ -25,6 +25,8 @@ from hsmctl.screens.views.key.screen import KEYS
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 
+pytestmark = pytest.mark.extended
+
 DEV = TokenEntry(name="dev", module="/usr/lib/softhsm/libsofthsm2.so")
 SPARE = replace(DEV, name="spare")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from support.access.approval_files import write_bundle, write_key
 from support.screens.stage import opened, staged
 from support.world import HSMS, World
@@ -11,6 +12,8 @@ from textual.widgets import Input
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.screens.widgets.form_window import FormWindow
+
+pytestmark = pytest.mark.extended
 
 
 async def test_users_are_shown_the_wrong_ones_first_with_what_is_wrong() -> None:

@@ -28,6 +28,8 @@ from hsmctl.screens.state.words.setting_advice import offered_settings
 from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.plan_text import plan_lines
 
+pytestmark = pytest.mark.extended
+
 FORM_PATHS = sorted({command.form for _, command in commands_by_screen() if command.form})
 SHELL_COMMAND = re.compile(
     r"\b(hsmctl (?!config set\b)|aws |cloudhsm-cli |configure-\w+ |openssl |CreateCluster )[^;\n]*"

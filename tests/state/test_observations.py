@@ -27,6 +27,8 @@ from hsmctl.state.rules.open_problems import compact, open_problems
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 
+pytestmark = pytest.mark.extended
+
 TEAM = replace(CONTEXT, state=SHARED.state)
 AS_BOB = replace(TEAM, user="bob")
 KEY = ReportedKey(reference="0x07", label="kek", check_value="0xaa", coverage="full", owners={"crypto_user": "full"})

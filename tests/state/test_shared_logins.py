@@ -16,6 +16,8 @@ from hsmctl.token.io.pin_breaker import FRESH_SECONDS
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
+pytestmark = pytest.mark.extended
+
 FILE = Source(SourceKind.FILE, ("/run/pin",))
 SECRET = Source(SourceKind.SECRETS_MANAGER, ("hsm/ops",))
 

@@ -23,6 +23,8 @@ from support.world_faults import healthy
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.skipped_hosts import HostDown
 
+pytestmark = pytest.mark.extended
+
 FAULTS = {
     miss_key: "Key db-kek is missing",
     change_attribute: "Key db-kek differs",

@@ -21,6 +21,8 @@ from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.status.rules.problem import StatusTopic
 
+pytestmark = pytest.mark.extended
+
 DOORS = (("status",), ("status", "--host"), ("sync", "check"), ("user", "list"), ("client", "check"))
 QUIET = ("ok", "pending", "note")
 """Severities that accuse nothing."""

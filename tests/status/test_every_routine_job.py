@@ -24,6 +24,8 @@ from hsmctl.app.root import root
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 
+pytestmark = pytest.mark.extended
+
 
 class Monitors(StrEnum):
     WITH_SHARED_STATE = "shared"
@@ -104,12 +106,14 @@ def function_of(line: str):
     return command.callback
 
 
+@pytest.mark.sample(law=8)
 def test_every_verb_that_changes_something_has_either_a_job_or_a_reason():
     in_jobs = {function_of(action) for job in JOBS for action in job.actions if isinstance(action, str)}
     excepted = {function_of(verb) for verbs in NO_JOB.values() for verb in verbs}
     assert [verb for verb, _ in CHANGES if function_of(verb) not in in_jobs ^ excepted] == []
 
 
+@pytest.mark.sample(law=8, cases=["remove an HSM, same machine"])
 @pytest.mark.parametrize(("job", "monitors", "is_thorough"), SCENES)
 def test_a_job_raises_no_alarm_and_hides_no_fault(job: Job, monitors: Monitors, is_thorough: bool, folder: Path):
     world = job.prepare(folder, shares_state=monitors is Monitors.WITH_SHARED_STATE)

@@ -5,6 +5,8 @@ from support.advice.follower import printed_steps
 from support.advice.incident import follow_incident
 from support.advice.two_clusters import two_clusters
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def lab():

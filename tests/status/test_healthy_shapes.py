@@ -20,6 +20,8 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.posture.rules.judge import EVERY_RULE
 
+pytestmark = pytest.mark.extended
+
 SHORT_FORM = (*SHAPES, "no-host+second-cluster", "parked-by-aws-cli+joining-hsm", "parked-by-hsmctl+new-state-folder")
 CASES = [
     pytest.param(shape, id=name, marks=() if name in SHORT_FORM else pytest.mark.slow)

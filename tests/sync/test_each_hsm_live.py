@@ -4,6 +4,8 @@ import pytest
 from support.forked_runs import ANY, data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 
+pytestmark = pytest.mark.extended
+
 KEY = "db-kek-000"
 
 

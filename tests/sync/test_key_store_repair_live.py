@@ -9,6 +9,8 @@ from support.advice.two_clusters import AdvisedLab
 from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
 
+pytestmark = pytest.mark.extended
+
 SECRET = b"an invoice"
 
 

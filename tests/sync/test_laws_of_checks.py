@@ -24,6 +24,8 @@ from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.commands.sync import check_sync, noun
 
+pytestmark = pytest.mark.extended
+
 both_modes = pytest.mark.parametrize("mode", [CliMode.INTERACTIVE, CliMode.SINGLE])
 OPTIONS = (
     "--all-clusters",
@@ -138,6 +140,7 @@ def assert_none_wrong(wrong, tried):
     assert wrong == []
 
 
+@pytest.mark.sample(law=1)
 def test_every_option_is_tried_or_asks_for_less():
     declared = " ".join((*OPTIONS, *ASK_FOR_LESS, ""))
     shared = {option.opts[0] for option in noun.get_command(None, "dismiss").params}
@@ -147,6 +150,7 @@ def test_every_option_is_tried_or_asks_for_less():
                 assert f"{option.opts[0]} {value}" in declared
 
 
+@pytest.mark.sample(law=1)
 def test_every_front_end_is_tried():
     readers = {
         verb
@@ -186,6 +190,7 @@ def test_an_option_never_hides_a_difference_between_tokens(line, tokens_agree, t
     assert passes(scene, line) is tokens_agree
 
 
+@pytest.mark.sample(law=1, cases=["user-missing-single", "key-attribute-interactive"])
 @both_modes
 @pytest.mark.parametrize("fault", NOTICED_FAULTS)
 def test_an_option_never_weakens_a_check(fault, mode, tmp_path):
@@ -230,6 +235,7 @@ def wrong_reads(line, difference, event, folder, mode):
     return wrong, earlier.reads
 
 
+@pytest.mark.sample(law=2, cases=["db-kek-certificate-expired-*", "db-kek-keys replaced-single"])
 @both_modes
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("difference", DIFFERENCES)

@@ -12,6 +12,7 @@ from hsmctl.base.settings.entries import CliMode
 from hsmctl.host.io.cli_trial import cli_trial
 
 pytestmark = [
+    pytest.mark.extended,
     pytest.mark.xdist_group("laws of checks"),
     pytest.mark.parametrize("mode", [CliMode.INTERACTIVE, CliMode.SINGLE]),
 ]

@@ -16,6 +16,8 @@ from support.lab.emulated_aws import ACCOUNT, KEY_ID, OTHER_REGION, REGION, SUBN
 
 from hsmctl.lab.aws.cloudhsm import OPERATIONS
 
+pytestmark = pytest.mark.extended
+
 Shown = Any
 """Exit code and output of the AWS CLI."""
 

@@ -18,6 +18,8 @@ from hsmctl.lab_client.values import LabOptions
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LiveLab]:

@@ -13,6 +13,8 @@ from support.lab.emulated_aws import ANYBODY, REGION, BotoClient, EmulatedAws, a
 
 from hsmctl.lab.aws.cbor_protocol import _cbor_to_json
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def aws(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EmulatedAws]:

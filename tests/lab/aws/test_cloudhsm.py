@@ -37,6 +37,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.cloudhsm import OPERATIONS
 from hsmctl.lab.hsm_processes import ProcessState
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def aws(tmp_path: Path) -> Iterator[EmulatedAws]:

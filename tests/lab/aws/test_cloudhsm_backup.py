@@ -23,6 +23,8 @@ from support.lab.emulated_aws import (
     refusal,
 )
 
+pytestmark = pytest.mark.extended
+
 DAY = 86_400
 
 

@@ -6,7 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from support.lab.emulated_aws import ANYBODY, EmulatedAws, add_hsm, create, refusal
+
+pytestmark = pytest.mark.extended
 
 
 def events(aws: EmulatedAws, key: str, value: str, **more: object) -> list[Any]:

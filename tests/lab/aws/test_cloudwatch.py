@@ -7,6 +7,8 @@ import pytest
 from hsmctl.base.conveniences import LAB_CONVENIENCES
 from hsmctl.lab.aws.cloudwatch import _last_full_minute
 
+pytestmark = pytest.mark.extended
+
 MINUTE = 1_800_000_000
 SLOW = 20
 """Seconds that a request may take on a busy machine."""

@@ -32,6 +32,8 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.rules.finding import NetVerdict, PairResult
 
+pytestmark = pytest.mark.extended
+
 REGION = "us-east-1"
 BESIDE = """<DescribeVpcsResponse xmlns="http://ec2.amazonaws.com/doc/2013-10-15/"><requestId>1</requestId><vpcSet>
 <item><vpcId>vpc-of-moto</vpcId><cidrBlock>10.9.0.0/16</cidrBlock></item>

@@ -20,6 +20,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.lab.aws.gateway import CONTROL_HEADER, Gateway, GatewayCredentials, serve
 from hsmctl.lab.aws.router import Router
 
+pytestmark = pytest.mark.extended
+
 FOREIGN = "AKIAIOSFODNN7EXAMPLE"
 
 

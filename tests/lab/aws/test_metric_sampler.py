@@ -10,6 +10,8 @@ from hsmctl.lab.aws.metric_sampler import MetricSampler
 from hsmctl.lab.faults.control_plane import metric_distortion
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 
+pytestmark = pytest.mark.extended
+
 START = 1_800_000_000
 HSMS = ("hsm-a", "hsm-b", "hsm-c")
 

@@ -33,6 +33,8 @@ from support.lab.emulated_aws import (
 from hsmctl.lab.aws.moto_journal import MotoJournal
 from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def aws(tmp_path: Path) -> Iterator[EmulatedAws]:

@@ -9,6 +9,8 @@ import pytest
 from hsmctl.lab.aws.past_metrics import PastCounts, PastMetrics
 from hsmctl.lab.aws.protocol import AwsRequest, AwsResponse
 
+pytestmark = pytest.mark.extended
+
 PAST = PastCounts(cluster_id="cluster-1", hsm_ids=["hsm-a"], since=0, until=250, keys=7, users=4, jobs=[(60, 120, 3)])
 
 

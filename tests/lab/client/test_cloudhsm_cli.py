@@ -26,6 +26,8 @@ from hsmctl.lab.hsm.object_file import (
 )
 from hsmctl.lab.hsm.user import MAX_FAILURES, UserRole
 
+pytestmark = pytest.mark.extended
+
 BOB = ("--username", "bob", "--role", "crypto-user")
 
 

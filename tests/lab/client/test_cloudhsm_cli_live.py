@@ -33,6 +33,8 @@ from hsmctl.lab_client.values import LabFault, LabOptions
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind
 
+pytestmark = pytest.mark.extended
+
 PASSWORD = "correct horse"
 ADMIN = {"CLOUDHSM_ROLE": "admin", "CLOUDHSM_PIN": f"admin:{PASSWORD}"}
 OPS = {"CLOUDHSM_ROLE": "crypto-user", "CLOUDHSM_PIN": f"ops_cu:{PASSWORD}"}

@@ -15,6 +15,8 @@ from support.lab.emulated_cli import PASSWORD, CliLab, approve, public_pem, sign
 
 from hsmctl.lab.hsm.policy import Policies
 
+pytestmark = pytest.mark.extended
+
 BOB = ("--username", "bob", "--role", "crypto-user")
 OPEN_TOKEN = ("quorum", "token-sign", "generate", "--service")
 

@@ -10,6 +10,8 @@ import pytest
 from hsmctl.lab.client.answer import CommandError
 from hsmctl.lab.client.reference_pem import reference_pem
 
+pytestmark = pytest.mark.extended
+
 REFERENCE = "0x0000000012ab34cd"
 
 

@@ -39,6 +39,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import KeyKind
 
+pytestmark = pytest.mark.extended
+
 ZONES = ("us-east-1a", "us-east-1b")
 LEVELS = frozenset({EvidenceLevel.HOST})
 FRESH = "planted-new-password"

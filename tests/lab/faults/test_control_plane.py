@@ -10,6 +10,8 @@ from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.faults.control_plane import AwsFaults, TamperedService
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 
+pytestmark = pytest.mark.extended
+
 HOME, ELSEWHERE = "us-east-1", "eu-west-1"
 
 

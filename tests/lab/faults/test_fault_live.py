@@ -21,6 +21,8 @@ from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.replica import Reading
 
+pytestmark = pytest.mark.extended
+
 SINGLE = [Bend(*bend) for bend in product(KINDS, LABELS, (1,))]
 
 

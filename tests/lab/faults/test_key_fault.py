@@ -15,6 +15,8 @@ from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.verdict import SyncVerdict
 
+pytestmark = pytest.mark.extended
+
 HSMS = ("a", "b", "c", "d", "e")
 BENDS = [Bend(*bend) for bend in (*product(KINDS, LABELS, (0, 1)), *product([CUT], [LATE], (0, 1)))]
 

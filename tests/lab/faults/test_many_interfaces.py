@@ -8,6 +8,8 @@ import pytest
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
 from hsmctl.lab.faults.interfaces import ManyInterfaces
 
+pytestmark = pytest.mark.extended
+
 ROWS = AwsResponse(body=b"rows", content_type="text/xml")
 
 

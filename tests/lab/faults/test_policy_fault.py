@@ -16,6 +16,8 @@ from hsmctl.lab.faults.policy import PolicyFaults
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.policy import Enforcement, Policies, PolicyAnchor
 
+pytestmark = pytest.mark.extended
+
 HSMS = ("hsm-a", "hsm-b")
 ANCHORS = Policies(anchors=(PolicyAnchor(1, "a certificate"),))
 

@@ -14,6 +14,8 @@ from hsmctl.lab.faults.user import UserFaults
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.user import LoginResult, User, UserRole
 
+pytestmark = pytest.mark.extended
+
 BENT, SOUND = "10.0.2.10", "10.0.1.10"
 
 

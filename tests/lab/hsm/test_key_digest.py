@@ -6,9 +6,13 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 from hsmctl.lab.hsm.key_index import HsmKeyIndex
 from hsmctl.lab.hsm.keyring import Keyring
 from hsmctl.lab.hsm.softhsm import remove_object
+
+pytestmark = pytest.mark.extended
 
 FILES = {"a.object": b"one", "b.object": b"two"}
 

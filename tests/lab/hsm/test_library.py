@@ -20,6 +20,8 @@ from hsmctl.lab.hsm.seed_keys import write_seed_keys
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.mechanism import Mechanism
 
+pytestmark = pytest.mark.extended
+
 KNOWN = os.urandom(32)
 AES = {"class": 4, "key_type": 0x1F, "label": b"aes", "value": KNOWN}
 CERTIFICATE = {"class": 1, "certificate_type": 0, "label": b"cert", "subject": b"0\0", "value": b"0\0"}

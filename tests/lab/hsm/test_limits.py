@@ -15,6 +15,8 @@ from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 from hsmctl.token.rules.hsm_types import Limits
 
+pytestmark = pytest.mark.extended
+
 AES, EC = {"kind": "aes"}, {"kind": "ec"}
 FEW = Limits(keys=5, asymmetric=4, users=3)
 

@@ -33,6 +33,8 @@ from hsmctl.lab.hsm.softhsm import lock_token
 from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:

@@ -19,6 +19,8 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab_client.values import CloneUser, LabOptions
 from hsmctl.token.rules.key import KeyKind
 
+pytestmark = pytest.mark.extended
+
 LIBP11_PIN = 32
 """The maximum length of a PIN in libp11 (its eng_back.c), which OpenSSL's engine and nginx use."""
 

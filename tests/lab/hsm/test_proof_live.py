@@ -27,6 +27,8 @@ from hsmctl.lab.hsm.softhsm import object_files, remove_object
 from hsmctl.lab_client.values import LabOptions
 from hsmctl.token.rules.key import PAIRED, KeyKind, KeySpec
 
+pytestmark = pytest.mark.extended
+
 CKA_CLASS = 0
 _USES = {"secret": {"sign": True, "verify": True}}
 HMAC = KeySpec(kind=KeyKind.GENERIC, size="256", label=b"hmac", key_id=b"hmac", attributes=_USES)

@@ -16,6 +16,8 @@ from hsmctl.lab.hsm.object_file import Attribute, AttributeEncoding, StoredObjec
 from hsmctl.lab.hsm.replication import ObjectChange, ObjectChangeKind, Replicator
 from hsmctl.lab.hsm.softhsm import make_token, object_files, token_object
 
+pytestmark = pytest.mark.extended
+
 HSMS = ("hsm-a", "hsm-b", "hsm-c")
 
 

@@ -13,6 +13,8 @@ from hsmctl.lab.hsm_processes import HsmPlace
 from hsmctl.token.rules.hsm_limits import limits
 from hsmctl.token.rules.key import PAIRED
 
+pytestmark = pytest.mark.extended
+
 TOKEN_KEY = bytes(range(32))
 
 

@@ -17,6 +17,8 @@ from hsmctl.lab.hsm import softhsm
 from hsmctl.lab.hsm.crash_repair import repair_tokens
 from hsmctl.lab.hsm.object_file import IncompleteObject, parse, parse_complete, serialize
 
+pytestmark = pytest.mark.extended
+
 PIN = "an internal PIN"
 
 _MAKE = """

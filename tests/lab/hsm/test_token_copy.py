@@ -1,7 +1,11 @@
 """Proves that backups share only equal files, and none with the HSM."""
 
+import pytest
+
 from hsmctl.lab.hsm.softhsm import make_token
 from hsmctl.lab.hsm.token_copy import copy_tokens
+
+pytestmark = pytest.mark.extended
 
 
 def test_a_second_backup_links_what_has_not_changed(tmp_path):

@@ -9,6 +9,8 @@ import pytest
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.lab.hsm.user import MAX_FAILURES, HsmUsers, LoginResult, UserRole
 
+pytestmark = pytest.mark.extended
+
 PASSWORD = "correct horse"
 
 

@@ -18,6 +18,8 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.user import HsmUsers
 from hsmctl.lab_client.values import LabOptions
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[LiveLab]:

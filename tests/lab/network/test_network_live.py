@@ -34,6 +34,8 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.endpoint import parse_client
 from hsmctl.net.rules.finding import NetVerdict
 
+pytestmark = pytest.mark.extended
+
 ZONES = ("us-east-1a", "us-east-1b")
 
 

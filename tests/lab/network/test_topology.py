@@ -19,6 +19,8 @@ from hsmctl.net.rules.explain import PathQuery, explain
 from hsmctl.net.rules.finding import FindingCode, NetSeverity, NetVerdict, PairResult
 from hsmctl.net.rules.snapshot import read_snapshot
 
+pytestmark = pytest.mark.extended
+
 
 def pairs(place: NetworkPlan, *faults: Fault) -> list[PairResult]:
     """The result of the network analysis for each HSM."""

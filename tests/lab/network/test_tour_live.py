@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from support.forked_runs import data, hsmctl, own_lab
 from support.lab.printed_fixes import run_printed_fixes
 from support.shown_output import compare_output, compares_output, pending_examples
+
+pytestmark = pytest.mark.extended
 
 
 def failing_clients() -> set[str]:
