@@ -81,6 +81,8 @@ class StatusOptions:
     """Whether to read users and policies through a client host too."""
     reach: bool = True
     """Whether to read the network configuration, if the context has clients."""
+    plots_sessions: bool = False
+    """Whether to read an hour of session counts. That takes the same request, but longer to parse."""
     seconds: float = field(default_factory=seconds_left)
     """Time limit; what is missing then is unknown."""
     timeout_hint: str = ""
@@ -145,7 +147,7 @@ class StatusChecks(Service):
         The clusters' descriptions are kept, and so are networks and backups, which cost requests for each cluster.
         """
         facts_by_id = {status.cluster.cluster_id: status.facts for status in statuses if status.facts}
-        options = StatusOptions(reach=False)
+        options = StatusOptions(reach=False, plots_sessions=True)
         deadline = self.clock.monotonic() + options.seconds
         clusters = [facts.cluster for facts in facts_by_id.values()]
         new_statuses = []
@@ -167,22 +169,12 @@ class StatusChecks(Service):
     ) -> tuple[ClusterStatus, ...]:
         """Read the facts about these clusters, and return their status, worst first.
 
-        All queries run in parallel, and each gives an `Outcome`: a value or an error. It is filed under the name of a
-        field of `Facts`, for its cluster or, if the query has no cluster id, in `shared_facts` for all clusters. Two
-        shared results are first narrowed to each cluster: the restore tests (`drills`), and the journal, which gives
-        the interrupted operations and what hsmctl has already done about problems (`actions`).
-
-        The other fields come from the settings as they apply to the cluster (`context_of`). Among them, `section` is
-        the part of the configuration that suggested commands change, `checked_users` are the crypto users whose keys a
-        complete check lists, `accepted_users` those whose keys need only be counted, and `retired_users` those who are
-        meant to stay locked.
-
         Args:
             deadline: The monotonic time after which a fact that has not arrived is unknown.
             backups: Lists the backups of a cluster id; a caller can supply a cached listing.
         """
         now = self.clock.now()
-        metrics = RecentMetrics(self.connection, clusters)
+        metrics = RecentMetrics(self.connection, clusters, (_SESSIONS,) if options.plots_sessions else ())
         evidence_deadline = deadline - _JUDGING_SECONDS
         facts_by_cluster: dict[str, dict[str, Any]] = {cluster.cluster_id: {} for cluster in clusters}
         queries = [
@@ -218,6 +210,7 @@ class StatusChecks(Service):
                 retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),
+                operation_titles=_interrupted_titles(journal),
                 failed_checks=_failed_checks(journal),
                 actions=value_or(journal, _Journal((), {})).actions.get(cluster.cluster_id, EarlierActions()),
                 planned=find_planned_change(
@@ -383,6 +376,11 @@ def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
     if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
         return Failed(TimedOut(outcome.error.what, outcome.error.why, options.timeout_hint))
     return outcome
+
+
+def _interrupted_titles(journal: Outcome[_Journal]) -> dict[str, str]:
+    interrupted = value_or(journal, _Journal((), {})).interrupted
+    return {operation.operation_id: operation.plan.title for operation in interrupted}
 
 
 def _failed_checks(journal: Outcome[_Journal]) -> frozenset[str]:

@@ -20,8 +20,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _SPAN = timedelta(minutes=15)
 """The period that is read. HSMs report one value a minute, some minutes late."""
-_KEY_SPAN = timedelta(hours=1)
-"""Key counts are read further back, to show when they began to differ."""
+_LONG_SPAN = timedelta(hours=1)
+"""Key counts are read further back, to show when they began to differ, and so is what is plotted."""
 
 
 class RecentMetrics:
@@ -30,7 +30,8 @@ class RecentMetrics:
     The cache never expires, so an instance serves one check.
     """
 
-    def __init__(self, connection: Connection, clusters: Sequence[Cluster]) -> None:
+    def __init__(self, connection: Connection, clusters: Sequence[Cluster], plotted: Sequence[str] = ()) -> None:
+        self._long_metrics = {KEY_METRIC, *plotted}
         self._connection = connection
         self._hsms = {hsm.hsm_id: cluster.cluster_id for cluster in clusters for hsm in cluster.active_hsms}
         self._locks: dict[str, Lock] = {}
@@ -55,7 +56,7 @@ class RecentMetrics:
     def _read_once(self, metric: str) -> Samples | HsmctlError:
         with self._locks.setdefault(metric, Lock()):
             if metric not in self._answers:
-                span = _KEY_SPAN if metric == KEY_METRIC else _SPAN
+                span = _LONG_SPAN if metric in self._long_metrics else _SPAN
                 try:
                     self._answers[metric] = self._connection.use(AwsMetrics).samples_across(self._hsms, metric, span)
                 except HsmctlError as error:

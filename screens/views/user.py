@@ -141,11 +141,17 @@ CREATE = form_command("create_user", "create a user on all HSMs", "user", "creat
 DELETE = form_command("delete_user", "delete this user from all HSMs", "user", "delete")._replace(
     key="ctrl+d", label="delete"
 )
+PASSWORD = form_command(
+    "password",
+    "change or rotate this user's password on all HSMs",
+    "user",
+    "change-password",
+    label="change password",
+    key="P",
+)
 _USER_COMMANDS = (
     CREATE,
-    form_command(
-        "password", "change this user's password on all HSMs", "user", "change-password", label="change password"
-    ),
+    PASSWORD,
     form_command("unlock", "unlock this user by setting a password", "user", "unlock"),
     form_command("repair", "make this user equal on all HSMs", "user", "repair"),
     form_command("replicate_user", "create this user on the HSMs that lack it", "user", "replicate", label="replicate"),
@@ -256,7 +262,7 @@ class UserScreen(ClusterBaseScreen):
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
-        commands = (CREATE, DELETE, DESCRIBE, FILTER)
+        commands = (CREATE, PASSWORD._replace(label="password"), DELETE, DESCRIBE, FILTER)
         if self.selected_fix:
             return FIX, *commands
         return commands

@@ -15,9 +15,10 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import duration
+from hsmctl.base.text_format import clip_long_words, duration
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, check_backup_age, new_backup_fix
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.state.rules.observation import RECENT
@@ -168,9 +169,10 @@ def judge_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]
     )
 
 
-def judge_sessions(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
+def judge_sessions(facts: Facts, samples: Samples) -> Iterator[Problem]:
     """Judge the open sessions of the busiest HSM against the limit. `judge_health` reports HSMs without values."""
-    counts = {hsm.hsm_id: int(samples[hsm.hsm_id][-1].value) for hsm in cluster.active_hsms if samples.get(hsm.hsm_id)}
+    latest = latest_hsm_counts(select_recent(samples, facts.at))
+    counts = {hsm.hsm_id: latest[hsm.hsm_id] for hsm in facts.cluster.active_hsms if hsm.hsm_id in latest}
     if counts:
         busiest = max(counts, key=counts.__getitem__)
         yield _judge_limit("sessions", counts[busiest], SESSIONS, where=f" on {busiest}")
@@ -291,16 +293,21 @@ def judge_hold(outcome: Outcome[Hold | None] | None) -> Iterator[Problem]:
 
 def interrupted_operation_problems(facts: Facts) -> Iterator[Problem]:
     """Warn of every interrupted operation."""
+    cluster_id = facts.cluster.cluster_id
     for operation_id in value_or(facts.open_operations, ()):
         says = f"operation {operation_id} was interrupted and is still open"
+        state = "interrupted"
         if operation_id in facts.failed_checks:
+            state = "last check failed"
             says = f"operation {operation_id} made its changes, but its last check failed and must be repeated"
+        title = facts.operation_titles.get(operation_id, operation_id)
         yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.WARNING,
             cause=Cause.INTERRUPTED,
             brief="unfinished",
             says=says,
+            summary=f"{state}: {clip_long_words(title.replace(cluster_id, facts.cluster.name or cluster_id))}",
             about=operation_id,
             remedy=Remedy(fix=Fix(command=Command("operation resume", operation_id, cluster=None))),
         )

@@ -141,6 +141,8 @@ class Facts:
     """The operations in the journal's summary; needed for a cluster that may be parked or awaits an offline CA."""
     open_operations: Outcome[Sequence[str]] | None = None
     """The ids of the cluster's interrupted operations."""
+    operation_titles: Mapping[str, str] = field(default_factory=dict)
+    """The titles of interrupted operations, by id."""
     failed_checks: frozenset[str] = frozenset()
     """The ids of the open operations of which only a failed check is left. They block no change."""
     planned: PlannedChange | None = None

@@ -219,7 +219,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
     yield from (problem for problem in judge_skipped_hosts(facts) if problem.client not in explained_clients)
     yield from _drop_rechecked_hosts(judge_availability(facts), facts)
-    yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(judge_sessions, cluster))
+    yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(judge_sessions, facts))
     yield from judge_capacity(facts)
     yield from judge_hsm_type(cluster, facts.at)
     yield from judge_hold(facts.hold)

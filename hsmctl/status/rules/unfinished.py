@@ -72,6 +72,7 @@ def interrupted_work(operation: Operation) -> UnfinishedWork:
         cause=Cause.INTERRUPTED,
         brief=brief,
         says=f"{brief}: {clip_long_words(operation.plan.title)} (operation {operation.operation_id})",
+        summary=f"{brief}: {clip_long_words(operation.plan.title)}",
         about=operation.operation_id,
         as_of=operation.updated_at,
         remedy=Remedy(fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None))),

@@ -19,6 +19,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.parked import intended_size
+from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.sync_check import SyncCheck
@@ -59,6 +60,8 @@ class KnownFacts:
     def __init__(self) -> None:
         self.newer: dict[str, NewerFacts] = {}
         """By cluster id: what views and checks have read since the last status began."""
+        self.planned: Mapping[str, PlannedChange | None] = {}
+        """By cluster id: what ran while the clusters were listed. An earlier or later status cannot explain them."""
         self.repairs = WatchedRepairs()
         self._hosts: dict[str, HostChecks] = {}
         """By cluster id. A status does not ask the hosts, so it does not replace these."""
@@ -161,16 +164,17 @@ class KnownFacts:
         newer = self.newer.get(cluster.cluster_id)
         hold = _hold_outcome(cluster, fleet)
         hosts = self._hosts.get(cluster.cluster_id)
+        planned = self.planned.get(cluster.cluster_id, status_facts.planned if status_facts else None)
         sources = _Sources(
             (cluster, hold, running_ids),
-            (status_facts, newer, hosts, check.coverage, check.judgement, check.error, check.at),
+            (status_facts, newer, hosts, planned, check.coverage, check.judgement, check.error, check.at),
         )
         previous = self._status_cache.get(cluster.cluster_id)
         if previous and previous[0].matches(sources):
             return previous
         size = intended_size(for_cluster(context, cluster.cluster_id, cluster.name))
         facts = replace(with_cluster(status_facts or Facts(cluster=cluster, at=now), cluster), hold=hold, size=size)
-        facts = replace(facts, client_checks=hosts or None)
+        facts = replace(facts, client_checks=hosts or None, planned=planned)
         if newer:
             facts = replace(facts, **newer)
         if isinstance(facts.open_operations, Ok):  # one may have been resumed since they were read

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import HsmctlError
@@ -20,10 +22,14 @@ from hsmctl.connection import Connection
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.change.rules.operation import Operation
+    from hsmctl.cluster.rules.planned_change import PlannedChange
     from hsmctl.screens.state.facts.known_facts import HostChecks
     from hsmctl.state.rules.observation import Memory
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
+
+_JOURNAL_SECONDS = 3.0
+"""How long a slow shared journal may delay the news that a cluster has lost HSMs."""
 
 
 def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
@@ -32,7 +38,7 @@ def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
 
     context = connection.context
     asks_host = context.conveniences.free_reads and bool(context.clients)
-    return connection.use(StatusChecks).read_statuses(StatusOptions(host=asks_host))
+    return connection.use(StatusChecks).read_statuses(StatusOptions(host=asks_host, plots_sessions=True))
 
 
 def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:
@@ -40,6 +46,29 @@ def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> t
     from hsmctl.status.status import StatusChecks
 
     return connection.use(StatusChecks).refresh_statuses(statuses)
+
+
+def read_planned_changes(
+    connection: Connection, clusters: Sequence[Cluster], listed_at: datetime
+) -> dict[str, PlannedChange | None]:
+    """Return by cluster id the operation that ran during a listing, for the clusters that look incomplete in it."""
+    from hsmctl.base.fanout import run_within
+    from hsmctl.cluster.parked import intended_size
+    from hsmctl.cluster.planned_changes import PlannedChanges
+
+    incomplete = [
+        cluster
+        for cluster in clusters
+        if cluster.state.awaits_activation or not intended_size(connection.context_of(cluster)).is_met_by(cluster)
+    ]
+    if not incomplete:
+        return {}
+    find = partial(connection.use(PlannedChanges).find_all, incomplete, listed_at)
+    clock = connection.clock
+    try:
+        return run_within(find, "the journal", clock=clock, deadline=clock.monotonic() + _JOURNAL_SECONDS)
+    except HsmctlError:  # the status reports that
+        return {}
 
 
 def check_hosts(connection: Connection, cluster: Cluster) -> HostChecks:
