@@ -44,6 +44,7 @@ from hsmctl.cluster.rules.admission import (
     may_need_rule,
 )
 from hsmctl.connection import Service
+from hsmctl.host.rules.client_check import ClientAspect
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
@@ -330,7 +331,7 @@ class ClientAdmissions(Service):
         if not isinstance(outcome, Ok):
             return False, str(outcome.error), outcome.error.hint
         for finding in outcome.value:
-            if finding.what == "connection":
+            if finding.what == ClientAspect.CONNECTION:
                 return finding.level is FindingLevel.OK, finding.says, finding.fix
         deadline = end_of_limit(self.clock)
         probes = self.use(NetProbes).probe(

@@ -32,10 +32,7 @@ from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_chan
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
-    AVAILABILITY,
-    CERTIFICATE,
-    CERTIFICATE_EXPIRY,
-    TUNNEL,
+    ClientAspect,
     ClientFinding,
     ClientState,
     Component,
@@ -62,9 +59,7 @@ if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas
     from hsmctl.state.rules.certificates import SeenCertificate
 
-OTHER_CLUSTER = "cluster"
-"""The `what` of a finding about a host or a component that is configured for another cluster."""
-FIXED_BY_ADDRESSES = ("addresses", "port", "configuration", OTHER_CLUSTER)
+FIXED_BY_ADDRESSES = (ClientAspect.ADDRESSES, ClientAspect.PORT, ClientAspect.CONFIGURATION, ClientAspect.OTHER_CLUSTER)
 """The `what` of the findings that are fixed by writing the HSMs' addresses again."""
 BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The cluster states in which no client can connect, because the cluster has no certificate yet."""
@@ -132,7 +127,7 @@ class ClientChecks(Service):
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding]
     ) -> Iterator[ClientFinding]:
         """Warn of each client certificate that expires soon or has expired, unless `findings` cover it."""
-        reported_components = {finding.component for finding in findings if finding.what == CERTIFICATE}
+        reported_components = {finding.component for finding in findings if finding.what == ClientAspect.CERTIFICATE}
         for certificate in self.note_certificates(cluster, state):
             standing = standing_at(self.clock.now(), certificate.not_after)
             if standing is not CertificateStanding.VALID and certificate.part not in reported_components:
@@ -140,7 +135,7 @@ class ClientChecks(Service):
                 yield ClientFinding(
                     host=state.host,
                     component=certificate.part,
-                    what=CERTIFICATE_EXPIRY,
+                    what=ClientAspect.CERTIFICATE_EXPIRY,
                     level=FindingLevel.WARN,
                     says=f"its client certificate {verb} on {certificate.not_after:%Y-%m-%d}",
                     fix=certificate_command(state.host),
@@ -218,19 +213,21 @@ class ClientChecks(Service):
         addresses_subject = Subject(Topic.ADDRESSES, host)
         errors = [finding for finding in findings if _is_setup_error(finding)]
         if not cluster.member_count:  # without HSMs, invalid addresses are not the fault of the host
-            errors = [error for error in errors if error.what != "addresses"]
-        if any(error.component == "cli" and error.what != "connection" for error in errors):
-            errors = [error for error in errors if error.what != "connection"]  # it only follows from the other
+            errors = [error for error in errors if error.what != ClientAspect.ADDRESSES]
+        if any(error.component == "cli" and error.what != ClientAspect.CONNECTION for error in errors):
+            errors = [
+                error for error in errors if error.what != ClientAspect.CONNECTION
+            ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
         sentences = {client_subject: failures}
         for finding in findings:
-            if finding.what == "addresses":
+            if finding.what == ClientAspect.ADDRESSES:
                 sentences.setdefault(addresses_subject, [])
                 if finding.component == "cli" and finding.level is FindingLevel.WARN:
                     sentences[addresses_subject].append(outdated_addresses_message(host, finding.says))
         if any(finding.is_pending and finding.component == "cli" for finding in findings):
             sentences.pop(addresses_subject, None)  # what was not judged closes no problem
-        serves_another = any(finding.what == OTHER_CLUSTER for finding in findings)
+        serves_another = any(finding.what == ClientAspect.OTHER_CLUSTER for finding in findings)
         is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
             sentences = {client_subject: [], addresses_subject: []}
@@ -280,7 +277,7 @@ class ClientChecks(Service):
             rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
         except HsmctlError:  # the connection test has said what is known
             return *findings, connection
-        reported = {finding.component for finding in findings if finding.what == CERTIFICATE}
+        reported = {finding.component for finding in findings if finding.what == ClientAspect.CERTIFICATE}
         rejections = [finding for finding in rejections if finding.component not in reported]
         for rejection in rejections:
             if rejection.component == "cli" and not is_connected:
@@ -321,7 +318,9 @@ class ClientChecks(Service):
                 says += ", and the cluster enforces mTLS" if is_enforced else ", and the cluster may enforce mTLS"
             fix = certificate_command(state.host)
             findings.append(
-                ClientFinding(host=state.host, component=component, what=CERTIFICATE, level=level, says=says, fix=fix)
+                ClientFinding(
+                    host=state.host, component=component, what=ClientAspect.CERTIFICATE, level=level, says=says, fix=fix
+                )
             )
         return findings
 
@@ -340,7 +339,7 @@ class ClientChecks(Service):
         return ClientFinding(
             host=host,
             component="host",
-            what=OTHER_CLUSTER,
+            what=ClientAspect.OTHER_CLUSTER,
             level=FindingLevel.BAD,
             says=f"serves {list_names(served_ids)}, not {cluster.cluster_id}",
             fix="give it to that cluster: " + move + ", and check it with: " + check,
@@ -359,7 +358,7 @@ class ClientChecks(Service):
             findings: The findings about the host's configuration. If they explain a failure, the fix refers to them.
         """
         host = state.host
-        has_tunnel = any(other.component == "cli" and other.what == TUNNEL for other in findings)
+        has_tunnel = any(other.component == "cli" and other.what == ClientAspect.TUNNEL for other in findings)
 
         def connect() -> int:
             if has_tunnel:  # no login follows, so it does no harm if another cluster answers
@@ -369,7 +368,7 @@ class ClientChecks(Service):
             with self.connection.console.open(cluster.cluster_id, host) as console:
                 return len(console.hsms())
 
-        finding = partial(ClientFinding, host=host, component="cli", what="connection")
+        finding = partial(ClientFinding, host=host, component="cli", what=ClientAspect.CONNECTION)
         origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
         probe = Command("net probe", cluster=SAME_CLUSTER, options=origin)
         try:
@@ -394,7 +393,7 @@ class ClientChecks(Service):
                 self.use(NetProbes).remember_connection(cluster, host, configured_addresses(cli))
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
-        if any(other.component == "cli" and other.what == "addresses" and other.fix for other in findings):
+        if any(other.component == "cli" and other.what == ClientAspect.ADDRESSES and other.fix for other in findings):
             return finding(level=level, says=says, fix="fix the addresses of cli first")
         unhealthy_ids = self._unhealthy_ids(cluster, deadline)
         if connected + len(unhealthy_ids) >= len(cluster.active_hsms):
@@ -445,4 +444,4 @@ def configured_addresses(component: Component, cluster_id: str | None = None) ->
 
 def _is_setup_error(finding: ClientFinding) -> bool:
     """Return whether a finding is an error however many HSMs the cluster has."""
-    return finding.level is FindingLevel.BAD and finding.what != AVAILABILITY
+    return finding.level is FindingLevel.BAD and finding.what != ClientAspect.AVAILABILITY

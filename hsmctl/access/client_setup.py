@@ -50,8 +50,8 @@ from hsmctl.change.rules.uses import absolute
 from hsmctl.cluster.rules.client_ownership import Ownership, ownership
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
-    TUNNEL,
     UNCONFIGURED,
+    ClientAspect,
     ClientFinding,
     ClientState,
     Component,
@@ -241,7 +241,7 @@ class ClientSetups(Service):
         state = self.connection.clients.inspect(host)
         findings = self.use(ClientChecks).configuration_findings(cluster, state)
         to_fix = {finding.what for finding in findings if finding.fix}
-        pem = self._read_customer_ca(ca, cluster) if "CA" in to_fix else ""
+        pem = self._read_customer_ca(ca, cluster) if ClientAspect.CA in to_fix else ""
         if to_fix.intersection(FIXED_BY_ADDRESSES):
             _check_no_tunnel(cluster, findings)
             self._configurable_components(cluster, state)  # raises if addresses cannot be written
@@ -500,7 +500,7 @@ def _check_changeable(state: ClientState) -> None:
 def _check_no_tunnel(cluster: Cluster, findings: Sequence[ClientFinding], refusal: type[Conflict] = Conflict) -> None:
     """Refuse a host with a tunnel, which may be its only way to the HSMs; `client configure` changes those."""
     for finding in findings:
-        if finding.what == TUNNEL:
+        if finding.what == ClientAspect.TUNNEL:
             configure = Command("client configure", finding.host, cluster=cluster.cluster_id)
             why = f"{finding.component} connects through a tunnel, so the addresses are left as they are"
             raise refusal(f"client {finding.host}", why, "only to connect without the tunnel: " + configure)

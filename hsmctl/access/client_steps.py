@@ -33,7 +33,13 @@ from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import CA_PATH, ClientFinding, ClientState, Component, expected_addresses
+from hsmctl.host.rules.client_check import (
+    ClientAspect,
+    ClientFinding,
+    ClientState,
+    Component,
+    expected_addresses,
+)
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.net.expected_clients import ExpectedClients
 
@@ -175,7 +181,7 @@ def install_ca_step(state: ClientState, path: str, ca: str) -> Step:
 
 def absolute_ca_steps(state: ClientState, findings: Sequence[ClientFinding], ca: str, cluster_id: str) -> list[Step]:
     """Return the steps that replace each relative path of a CA file by a new file beside the configuration."""
-    names = {finding.component for finding in findings if finding.what == CA_PATH}
+    names = {finding.component for finding in findings if finding.what == ClientAspect.CA_PATH}
     steps: list[Step] = []
     for component in state.components:
         if component.name in names and component.takes_paths:
@@ -243,32 +249,23 @@ def fix_steps(
 
 
 def _steps_for_finding(
-    what: str,
+    what: ClientAspect,
     state: ClientState,
     component: Component,
     addresses: Mapping[str, Sequence[str]],
     ca: str,
     cluster_id: str,
 ) -> list[Step]:
-    """Return the steps that fix one finding of a component; none if hsmctl cannot fix it.
-
-    A wrong CA file or file mode is fixed directly. The other fixes need a configure tool that manages the file
-    (`own_tool`); none does if only CLOUDHSM_CONFIG_FILENAME names the file. Findings about the addresses, the port, the
-    configuration as a whole or an entry of another cluster (`FIXED_BY_ADDRESSES`) are all fixed by writing the
-    addresses again.
-
-    Args:
-        what: The name of the check that made the finding, such as "CA", or "mode" for the file's permissions.
-    """
-    if what == "CA":
+    """Return the steps that fix one finding of a component; none if hsmctl cannot fix it."""
+    if what == ClientAspect.CA:
         return [install_ca_step(state, path, ca) for path in ca_files_of(component, cluster_id)]
-    if what == "mode":
+    if what == ClientAspect.FILE_MODE:
         return [_restrict_mode_step(state.host, component.path)]
     if not component.own_tool:  # only a configure tool fixes the other findings
         return []
     if what in FIXED_BY_ADDRESSES:
         return [address_step(state.host, component, cluster_id, addresses[component.name])]
-    if what == "retry mode":
+    if what == ClientAspect.RETRY_MODE:
         return [_configure_tool_step(state.host, component.name, "--default-retry-mode", "standard")]
     return []
 

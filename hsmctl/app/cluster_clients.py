@@ -26,14 +26,15 @@ def check_clients(
     Args:
         seconds: The time limit of the check.
     """
-    from hsmctl.access.client_checks import OTHER_CLUSTER, ClientChecks
+    from hsmctl.access.client_checks import ClientChecks
+    from hsmctl.host.rules.client_check import ClientAspect
     from hsmctl.net.expected_clients import ExpectedClients
 
     hosts = connection.host_names(cluster, connection.clients.names())
     outcomes = dict(connection.use(ClientChecks).check(cluster, hosts, seconds=seconds, connect=True))
     relevant_outcomes = {}
     for host in hosts:
-        serves_another = any(finding.what == OTHER_CLUSTER for finding in value_or(outcomes[host], ()))
+        serves_another = any(finding.what == ClientAspect.OTHER_CLUSTER for finding in value_or(outcomes[host], ()))
         if not serves_another or connection.use(ExpectedClients).is_listed_for(cluster, host):
             relevant_outcomes[host] = outcomes[host]
     return relevant_outcomes

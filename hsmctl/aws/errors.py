@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 NOT_ENABLED = "the region is not enabled for this account"
 UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
-"""The message for credentials that AWS does not know. A region that is not enabled answers the same way, although other
-regions accept the credentials."""
 
 DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
 EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
@@ -94,6 +92,14 @@ FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
 """Substrings of the error codes that mean a temporary failure although their HTTP status is below 500."""
+
+
+class RegionNotEnabled(Denied):
+    """The account has not enabled the region."""
+
+
+class UnknownCredentials(Denied):
+    """AWS does not know the credentials. A region that is not enabled can answer the same way."""
 
 
 class IamDenial(Denied):
@@ -182,13 +188,7 @@ def _iam_hint(action: str) -> str:
 
 
 def convert_client_error(action: str, error: ClientError, renewal: str) -> HsmctlError:
-    """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials.
-
-    The first case that applies decides. A missing permission, a wrong clock, expired or unknown credentials and a
-    disabled region give Denied. A request that KMS, CloudHSM or S3 refuses as such gives Conflict, but S3's status 403
-    gives Denied. Status 501, with which the lab answers an action that it lacks, gives
-    UsageError. Everything else is Unreachable, and its hint says whether trying again may help.
-    """
+    """Return hsmctl's error for an AWS error response. `renewal` is the hint on how to get new credentials."""
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
@@ -203,9 +203,9 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     if code in EXPIRED:
         return Denied("AWS session expired", why, renewal)
     if code == "OptInRequired":
-        return Denied(NOT_ENABLED, why, _REGION_HINT)
+        return RegionNotEnabled(NOT_ENABLED, why, _REGION_HINT)
     if code in UNKNOWN_KEY:
-        return Denied(UNKNOWN_CREDENTIALS, why, renewal)
+        return UnknownCredentials(UNKNOWN_CREDENTIALS, why, renewal)
     service = action.partition(":")[0]
     if service == "kms" and code in _KMS_HINTS:
         kind = KmsStateRefusal if code in _KMS_MAY_LAG else Conflict

@@ -18,6 +18,7 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.parked import intended_size
 from hsmctl.connection import Connection
+from hsmctl.host.rules.client_check import ClientAspect
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.finding import bad, ok, required, unread
@@ -89,12 +90,7 @@ class EnvironmentChecks:
         return files
 
     def _check_cluster_and_client(self) -> Iterator[Finding]:
-        """Check the cluster and, unless it is emulated, SELinux and the host's CloudHSM client.
-
-        A token that belongs to no cluster gives no findings. The cluster is compared with the size that the settings
-        intend. Of the findings of `client check`, only those about the library's component count; if there are none,
-        that component is not configured. Oracle also needs Client SDK 5.6 or later.
-        """
+        """Check the cluster and, unless it is emulated, SELinux and the host's CloudHSM client."""
         integration = self.integration
         if not integration.cluster_id:
             return
@@ -119,11 +115,8 @@ class EnvironmentChecks:
                 "client configure", integration.host, cluster=SAME_CLUSTER
             )
             problems.append(bad("client", f"{integration.host} has no configuration for {component}", fix))
-        if (
-            integration.product is Product.ORACLE
-            and "version" in client_findings
-            and version_of(client_findings["version"].says) < (5, 6)
-        ):
+        release = client_findings.get(ClientAspect.VERSION)
+        if integration.product is Product.ORACLE and release and version_of(release.version) < (5, 6):
             problems.append(bad("client", "Oracle needs Client SDK 5.6 or later", "update the CloudHSM client"))
         yield from problems or [ok("client", f"{component} is configured for {cluster.cluster_id}")]
 

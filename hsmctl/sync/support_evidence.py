@@ -30,7 +30,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Scope
 from hsmctl.state.rules.past_check import Cell, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, SyncFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClueSource, SyncFinding
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
@@ -198,7 +198,9 @@ def _reported_key_entries(report: CoverageReport, *, names: bool) -> Iterator[Ma
             "reference": key.reference,
             "coverage": key.coverage,
             **_location_fields(finding),
-            "evidence": [clue for clue in finding.clues if clue.source in ("CloudWatch", "audit log")],
+            "evidence": [
+                clue for clue in finding.clues if clue.source in (ClueSource.CLOUDWATCH, ClueSource.AUDIT_LOG)
+            ],
         }
 
 

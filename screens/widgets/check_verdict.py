@@ -21,10 +21,9 @@ from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.verdict import SyncVerdict
 
-_NO_DIFFERENCE = "no difference seen"
-"""A value of `SyncVerdict`, repeated here so that the first frame need not import its module."""
-_BANNER_WORDS = {_NO_DIFFERENCE: "passed"}
+_BANNER_WORDS: dict[str, str] = {SyncVerdict.NO_DIFFERENCE_SEEN: "passed"}
 STALE = timedelta(minutes=5)
 """Age from which a result is dimmed."""
 
@@ -128,7 +127,7 @@ def result_words(check: SyncCheck) -> str:
     (`scope.full`).
     """
     if check.coverage is not None and check.judgement is None:
-        if check.coverage.verdict == _NO_DIFFERENCE:
+        if check.coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
             return "no differences"
         return str(check.coverage.verdict)
     if check.judgement is None:
@@ -149,7 +148,7 @@ def result_words(check: SyncCheck) -> str:
         return f"{len(report.readings) - len(report.unreadable)} of {len(check.replicas)} readable"
     if not check.complete:
         return f"{len(report.readings)} of {len(check.replicas)} read"
-    if report.verdict == _NO_DIFFERENCE:
+    if report.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:
         return "no differences" if report.scope.full else "visible keys agree"
     return str(report.verdict)
 

@@ -91,13 +91,14 @@ def status_line(parts: Iterable[tuple[Mark, str]]) -> Spans:
     return tuple(span for mark, words in parts for span in (SPACE, sign(mark), (f" {words}  ", TextRole.PLAIN)))
 
 
-def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
-    """Return AWS's description of a cluster."""
+def cluster_facts(cluster: Cluster, *, is_complete: bool = True) -> Iterable[Fact]:
+    """Return AWS's description of a cluster; unless `is_complete`, without what its own screen shows elsewhere."""
     yield "ID", cluster.cluster_id
     yield "State", f"{cluster.state.upper()} {cluster.message}".strip()
     yield "Type", f"{cluster.hsm_type} {cluster.mode}".strip()
-    yield "HSMs", f"{len(cluster.active_hsms)} active of {len(cluster.hsms)}"
-    yield "Region", cluster.region
+    if is_complete:
+        yield "HSMs", f"{len(cluster.active_hsms)} active of {len(cluster.hsms)}"
+        yield "Region", cluster.region
     yield "Network", f"{cluster.vpc_id} {cluster.network_type}".strip()
     yield "Security group", cluster.security_group
     yield "Subnets", ", ".join(f"{zone} {subnet}" for zone, subnet in sorted(cluster.subnets.items()))
@@ -107,7 +108,8 @@ def cluster_facts(cluster: Cluster) -> Iterable[Fact]:
     else:
         yield "Backup retention", ""
     yield "Created from", cluster.source_backup_id or ""
-    yield "Certificates", _certificate_names(cluster.certificates)
+    if is_complete:
+        yield "Certificates", _certificate_names(cluster.certificates)
     yield "Tags", ", ".join(f"{name}={value}" for name, value in sorted(cluster.tags.items()))
 
 

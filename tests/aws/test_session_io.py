@@ -19,7 +19,7 @@ from support.lab.emulated_aws import ACCOUNT, KEY_ID, REGION, SUBNET_IDS, ZONES,
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.control_plane import ControlPlane
-from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, aws_errors
+from hsmctl.aws.errors import CloudHsmRefusal, IamDenial, UnknownCredentials, aws_errors
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.secret import Secret
@@ -166,7 +166,7 @@ def test_unknown_states_are_kept_and_times_without_a_zone_are_utc(emulated: Emul
         (("ExpiredTokenException", 400), Denied("AWS session expired", "why"), "aws sso login"),
         (
             ("UnrecognizedClientException", 400),
-            Denied("AWS does not recognize these credentials", "why"),
+            UnknownCredentials("AWS does not recognize these credentials", "why"),
             "aws sso login",
         ),
         (("CloudHsmInvalidRequestException", 400), CloudHsmRefusal("cloudhsm:CreateHsm refused", "why"), "hsmctl"),

@@ -6,7 +6,7 @@ from support.world import FakePlane, World, three_hsms
 
 from hsmctl.app.setup.dialog import SetupQuestion
 from hsmctl.app.setup.regions import search_regions
-from hsmctl.aws.errors import UNKNOWN_CREDENTIALS, IamDenial
+from hsmctl.aws.errors import UNKNOWN_CREDENTIALS, IamDenial, UnknownCredentials
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.settings.loader import read
 from hsmctl.host.io.ssh_aliases import SshAliases
@@ -88,7 +88,7 @@ def world_with_regions(own_error, *answers):
 
 @pytest.mark.parametrize("own_error", [DENIAL, Unreachable("no such endpoint")])
 def test_the_search_goes_past_a_region_that_cannot_be_read(own_error):
-    world = world_with_regions(own_error, Denied(UNKNOWN_CREDENTIALS), [three_hsms()])
+    world = world_with_regions(own_error, UnknownCredentials(UNKNOWN_CREDENTIALS), [three_hsms()])
     search = search_regions(world.hsmctl())
     assert list(search.clusters) == ["us-west-2"]
     assert search.unread.startswith(world.plane.region)
@@ -98,7 +98,12 @@ def test_the_search_goes_past_a_region_that_cannot_be_read(own_error):
 @pytest.mark.parametrize(
     ("own_region", "options", "answers", "says"),
     [
-        ("", "", [Denied(UNKNOWN_CREDENTIALS), Unreachable("slow"), Denied("AWS session expired")], "expired"),
+        (
+            "",
+            "",
+            [UnknownCredentials(UNKNOWN_CREDENTIALS), Unreachable("slow"), Denied("AWS session expired")],
+            "expired",
+        ),
         ("", "", [Denied("no AWS credentials")], "no AWS credentials"),
         ("eu-central-1", "", [DENIAL], "DescribeClusters denied"),
         ("eu-central-1", "", [[]], "those that could be read"),

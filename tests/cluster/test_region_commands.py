@@ -13,7 +13,7 @@ from support.command_run import hsmctl
 from support.world import World
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.aws.errors import UNKNOWN_CREDENTIALS
+from hsmctl.aws.errors import UNKNOWN_CREDENTIALS, UnknownCredentials
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, Unreachable
 from hsmctl.cluster.region_listing import RegionSource, clusters_by_region
@@ -55,7 +55,9 @@ def test_two_failing_regions_are_named_and_the_others_listed(tmp_path: Path) -> 
 
 
 def test_a_region_that_is_not_enabled_is_no_credential_error(tmp_path: Path) -> None:
-    refused = {REGIONS[0]: Denied(UNKNOWN_CREDENTIALS, "The security token included in the request is invalid")}
+    refused = {
+        REGIONS[0]: UnknownCredentials(UNKNOWN_CREDENTIALS, "The security token included in the request is invalid")
+    }
     ran = hsmctl(Many(refused), "cluster", "list", "--regions", ",".join(REGIONS[:2]), folder=tmp_path)
     assert f"{REGIONS[0]} could not be listed: the region is not enabled for this account" in ran.err
     alone = hsmctl(Many(refused), "cluster", "list", "--regions", REGIONS[0], folder=tmp_path)

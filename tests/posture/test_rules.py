@@ -18,7 +18,7 @@ from hsmctl.base.findings import FindingLevel, RuleSeverity
 from hsmctl.base.waiver import Waiver
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.hsm_log import HsmLog
-from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.key.rules.key_age import KeyOrigin
@@ -79,7 +79,9 @@ def closed(**more):
 
 
 def client(level):
-    return Ok({"app1": Ok((ClientFinding(host="app1", component="cli", what="CA", level=level, says="its CA"),))})
+    return Ok(
+        {"app1": Ok((ClientFinding(host="app1", component="cli", what=ClientAspect.CA, level=level, says="its CA"),))}
+    )
 
 
 def logins(*numbers, opcode="CN_LOGIN"):

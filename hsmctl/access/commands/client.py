@@ -8,7 +8,7 @@ from functools import partial
 
 import click
 
-from hsmctl.access.client_checks import OTHER_CLUSTER, ClientChecks
+from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
@@ -33,7 +33,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View, list_view
 from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.commands.last_check import other_findings
 
@@ -350,7 +350,12 @@ def _check_token_hosts(session: Session, hosts: Sequence[str], seconds: float) -
 def _key_operations_row(result: KeyOperations) -> ClientFindingRow:
     level = {True: FindingLevel.OK, False: FindingLevel.BAD, None: FindingLevel.UNKNOWN}[result.possible]
     return ClientFindingRow(
-        host=result.host, component="host", what="key operations", level=level, says=result.says, fix=result.fix
+        host=result.host,
+        component="host",
+        what=ClientAspect.KEY_OPERATIONS,
+        level=level,
+        says=result.says,
+        fix=result.fix,
     )
 
 
@@ -424,7 +429,7 @@ def _finding_row(finding: ClientFinding) -> ClientFindingRow:
     return ClientFindingRow(
         host=finding.host,
         component=finding.component,
-        what=finding.what,
+        what=finding.what.value,
         level=finding.level,
         says=finding.says,
         fix=finding.fix or None,
@@ -435,7 +440,7 @@ def _unreadable_row(name: str, failed: Failed) -> ClientFindingRow:
     """Return the row of a host that could not be read. It never counts as correctly configured."""
     says = str(failed.error)
     fix = failed.error.hint or None
-    return ClientFindingRow(host=name, component="host", what="reached", level="unknown", says=says, fix=fix)
+    return ClientFindingRow(host=name, component="host", what=ClientAspect.REACHED, level="unknown", says=says, fix=fix)
 
 
 def _exit_code(document: ClientCheck) -> ExitCode:
@@ -456,7 +461,7 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     several fixes, that one command replaces them; the wide form shows it in addition.
 
     The notes name the hosts without a connection test and say where key operations are possible, except for hosts with
-    errors. A finding whose `what` is "reached" stands for a host that could not be read.
+    errors.
     """
     yield _summary_line(document)
     rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
@@ -480,12 +485,16 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
         yield label + Command("client fix", *dict.fromkeys(fixable_hosts), cluster=document.cluster_id)
     if not document.cluster_id:
         return
-    read_hosts = dict.fromkeys(row.host for row in document.findings if row.what != "reached")
+    read_hosts = dict.fromkeys(row.host for row in document.findings if row.what != ClientAspect.REACHED)
     if document.unreachable and read_hosts:
         check_others = Command("client check", *read_hosts, cluster=document.cluster_id)
         yield "to leave out hosts that are stopped on purpose: " + check_others
     # No note is due for a host that was tested, could not be read, or is configured for another cluster.
-    tested_hosts = {row.host for row in document.findings if row.what in ("connection", "reached", OTHER_CLUSTER)}
+    tested_hosts = {
+        row.host
+        for row in document.findings
+        if row.what in (ClientAspect.CONNECTION, ClientAspect.REACHED, ClientAspect.OTHER_CLUSTER)
+    }
     untested_hosts = dict.fromkeys(row.host for row in document.findings if row.host not in tested_hosts)
     if untested_hosts:
         names = ", ".join(untested_hosts)

@@ -53,6 +53,8 @@ if TYPE_CHECKING:
 
 _REPORT = FileKind(earlier=rb'\{\s*"hsmctl_doctor":')
 """The kind of file that --out writes; the pattern recognizes an earlier report."""
+_CONTEXT_CHECK = "context"
+_LAB_CHECK = "lab"
 _ASSUMPTION_PREFIX = "assumption "
 _OUTCOMES = {
     FindingLevel.BAD: "failed",
@@ -119,7 +121,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
 
 def _has_working_aws_context(session: Session, local_results: Iterable[DoctorRow]) -> bool:
     """Return whether a context for AWS is chosen, and the local checks found that its credentials work."""
-    if any(result.what == "context" and result.level is not FindingLevel.OK for result in local_results):
+    if any(result.what == _CONTEXT_CHECK and result.level is not FindingLevel.OK for result in local_results):
         return False
     context = session.connection.context
     return bool(context.name) and context.kind is ContextKind.AWS
@@ -205,11 +207,11 @@ def _run_local_checks(session: Session) -> Iterator[DoctorRow]:
         yield _check_lab_extra()
     yield _run_check("configuration", lambda: _check_configuration(config_path(session.environ)))
     yield from _check_state_folder(session)
-    context = _run_check("context", lambda: _check_context(session))
+    context = _run_check(_CONTEXT_CHECK, lambda: _check_context(session))
     yield context
     if context.level is FindingLevel.OK:
         yield from _check_passwords(session)
-    yield _run_check("lab", lambda: _check_lab(session))
+    yield _run_check(_LAB_CHECK, lambda: _check_lab(session))
 
 
 def _can_run_lab() -> bool:
@@ -329,12 +331,12 @@ def _check_context(session: Session) -> DoctorRow:
         step = "--context NAME or --lab"
         return DoctorRow(
             level=FindingLevel.OK,
-            what="context",
+            what=_CONTEXT_CHECK,
             says="no context selected; AWS credentials not checked",
             next_step=step,
         )
     caller = session.connection.aws.identity(context.account_id).caller()
-    return DoctorRow(level=FindingLevel.OK, what="context", says=f"{context.name}: {caller.arn}")
+    return DoctorRow(level=FindingLevel.OK, what=_CONTEXT_CHECK, says=f"{context.name}: {caller.arn}")
 
 
 def _check_passwords(session: Session) -> Iterator[DoctorRow]:
@@ -385,17 +387,17 @@ def _check_shared_passwords(session: Session, clusters: Sequence[Cluster]) -> It
 
 def _check_lab(session: Session) -> DoctorRow:
     if not _can_run_lab():
-        return DoctorRow(level=FindingLevel.OK, what="lab", says="not available; it needs Linux")
+        return DoctorRow(level=FindingLevel.OK, what=_LAB_CHECK, says="not available; it needs Linux")
     if outdated := outdated_lab_error(session.without_context.settings.lab_home):
         raise outdated
     status = session.without_context.use(LabRunner).status()
     if status.healthy:
         says = f"running in {status.folder} with {len(status.nodes)} HSMs"
-        return DoctorRow(level=FindingLevel.OK, what="lab", says=says)
+        return DoctorRow(level=FindingLevel.OK, what=_LAB_CHECK, says=says)
     if status.running:
         says = f"something is broken in {status.folder}"
-        return DoctorRow(level=FindingLevel.BAD, what="lab", says=says, next_step="hsmctl lab up")
-    return DoctorRow(level=FindingLevel.OK, what="lab", says="not running", next_step="hsmctl lab up")
+        return DoctorRow(level=FindingLevel.BAD, what=_LAB_CHECK, says=says, next_step="hsmctl lab up")
+    return DoctorRow(level=FindingLevel.OK, what=_LAB_CHECK, says="not running", next_step="hsmctl lab up")
 
 
 def _lines(findings: tuple[DoctorRow, ...], page: Page) -> Iterator[str]:
@@ -415,7 +417,7 @@ def _machine_lines(results: Sequence[DoctorRow], page: Page) -> Iterator[str]:
         yield from with_next_steps(lines, [result.next_step for result in results])
         return
     passed = [result for result in results if result.level is FindingLevel.OK]
-    folded = [result for result in passed if result.what == "lab" or not result.next_step]
+    folded = [result for result in passed if result.what == _LAB_CHECK or not result.next_step]
     others = [result for result in results if result not in folded]
     yield from _result_lines(others, page)
     if folded:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, existing_clusters
-from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS, IamDenial
+from hsmctl.aws.errors import IamDenial, RegionNotEnabled, UnknownCredentials
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
@@ -73,4 +73,4 @@ def search_regions(connection: Connection) -> RegionSearch:
 
 def _may_be_disabled(error: HsmctlError) -> bool:
     """Return whether the error is one that AWS gives for a region that the account has not enabled."""
-    return error.what in (NOT_ENABLED, UNKNOWN_CREDENTIALS)
+    return isinstance(error, RegionNotEnabled | UnknownCredentials)

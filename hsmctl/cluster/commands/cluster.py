@@ -12,7 +12,7 @@ from datetime import datetime
 import click
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
-from hsmctl.aws.errors import NOT_ENABLED, UNKNOWN_CREDENTIALS
+from hsmctl.aws.errors import NOT_ENABLED, RegionNotEnabled, UnknownCredentials
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
@@ -429,8 +429,8 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
 
 def _explain_disabled_region(error: HsmctlError, *, accepted_elsewhere: bool) -> HsmctlError:
     """Name the real reason if a region refuses credentials that another region of the same context accepts."""
-    if accepted_elsewhere and isinstance(error, Denied) and error.what == UNKNOWN_CREDENTIALS:
-        return Denied(NOT_ENABLED, error.why, error.hint)
+    if accepted_elsewhere and isinstance(error, UnknownCredentials):
+        return RegionNotEnabled(NOT_ENABLED, error.why, error.hint)
     return error
 
 

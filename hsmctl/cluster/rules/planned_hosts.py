@@ -8,13 +8,13 @@ from dataclasses import replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.findings import FindingLevel
 from hsmctl.cluster.rules.planned_change import PlannedChange
-from hsmctl.host.rules.client_check import AVAILABILITY, ClientFinding, ClientState
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, ClientState
 from hsmctl.host.rules.serving import hsm_addresses
 
 
 def may_be_planned(finding: ClientFinding) -> bool:
     """Return whether a finding is a fault of a kind that a change of HSMs can cause."""
-    return finding.level is not FindingLevel.OK and finding.what in ("addresses", AVAILABILITY)
+    return finding.level is not FindingLevel.OK and finding.what in (ClientAspect.ADDRESSES, ClientAspect.AVAILABILITY)
 
 
 def with_planned_change(
@@ -26,11 +26,11 @@ def with_planned_change(
         entry = component.configuration.entry_for(cluster.cluster_id) if component.configuration else None
         if entry is None or not planned.explains_addresses(cluster, entry.addresses):
             continue
-        aspects = ["addresses"]
+        aspects = [ClientAspect.ADDRESSES]
         if planned.suspends_service(cluster):
-            aspects.append(AVAILABILITY)
+            aspects.append(ClientAspect.AVAILABILITY)
         if hsm_addresses(cluster).isdisjoint(entry.addresses):  # it is still to be set up
-            aspects += ("connection", "CA")
+            aspects += (ClientAspect.CONNECTION, ClientAspect.CA)
         explained.update((component.name, aspect) for aspect in aspects)
 
     def excuse(finding: ClientFinding) -> ClientFinding:

@@ -17,12 +17,13 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.base.child_process import run_limited
-from hsmctl.base.errors import Conflict, NotFound, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, NotFound, TimedOut, Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
 from hsmctl.base.settings.hints import HOST, set_client
 from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
+from hsmctl.host.io.framed_shell import LateShell
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
 from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
@@ -126,7 +127,8 @@ class HostConnections:
                     return ExecHost(name, self._commands[name], give_up_at)
                 return self._connect_over_ssh(name, give_up_at, extendable=extendable or give_up_at < deadline)
         except Unreachable as error:
-            if time.monotonic() >= give_up_at and "--timeout" not in error.hint:
+            advises_more_time = isinstance(error, TimedOut | LateShell)
+            if time.monotonic() >= give_up_at and not advises_more_time:
                 error.hint += f"; or {more_time()}"
             raise
 

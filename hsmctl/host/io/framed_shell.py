@@ -67,6 +67,10 @@ _LINE_CHARACTERS = 1000
 """The length of the pieces of a long input line; a terminal truncates lines after 4,095 characters."""
 
 
+class LateShell(Unreachable):
+    """No shell answered before the deadline. The hint advises a longer --timeout."""
+
+
 class RemoteStreams(ByteStream, Protocol):
     """The standard input, output and error of a program that runs on a remote host."""
 
@@ -319,7 +323,9 @@ class FramedShells:
             return
         outcome = "the session ended"
         fix = self._no_shell_fix
+        error_class = Unreachable
         if time.monotonic() >= deadline:
+            error_class = LateShell
             outcome = "timed out"
             fix += f"; or {time_limit.more_time()}"
         session.close()
@@ -329,7 +335,7 @@ class FramedShells:
             fix = "use a Linux host for cloudhsm-cli; net explain needs only the source of this client"
             raise Unreachable(f"{self._host} is a Windows host", why, fix)
         why = f'{outcome} after "{quotation}"' if quotation else f"{outcome} without any output"
-        raise Unreachable(f"no shell on {self._host}", why, fix)
+        raise error_class(f"no shell on {self._host}", why, fix)
 
 
 class FramedTerminal:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from enum import StrEnum
 from pathlib import PurePosixPath
 
 from hsmctl.aws.cluster import Hsm, HsmState
@@ -57,15 +58,34 @@ CLI = "/opt/cloudhsm/bin/cloudhsm-cli"
 LEAST_CA_LIFE = timedelta(days=180)
 """A CA certificate that expires sooner than this causes a warning."""
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
-TUNNEL = "tunnel"
-"""The name of the finding about a component that connects through a forwarded port."""
-AVAILABILITY = "availability check"
-CA_PATH = "CA path"
-CERTIFICATE = "client certificate"
-CERTIFICATE_EXPIRY = "certificate expiry"
 _RELATIVE = "the path {} is relative, so programs that start in another folder cannot connect"
 MOST_SKEW = timedelta(seconds=60)
 """The largest difference between the host's clock and this machine's that causes no warning."""
+
+
+class ClientAspect(StrEnum):
+    """What a finding is about. Scripts read the values, which must keep their case: give JSON the `value`."""
+
+    REACHED = "reached"
+    """Only a host that could not be read has it."""
+    CLOCK = "clock"
+    VERSION = "version"
+    CONFIGURATION = "configuration"
+    OTHER_CLUSTER = "cluster"
+    """The host or component is configured for another cluster."""
+    TUNNEL = "tunnel"
+    """The component connects through a forwarded port."""
+    ADDRESSES = "addresses"
+    PORT = "port"
+    CA = "CA"
+    CA_PATH = "CA path"
+    AVAILABILITY = "availability check"
+    RETRY_MODE = "retry mode"
+    FILE_MODE = "mode"
+    CERTIFICATE = "client certificate"
+    CERTIFICATE_EXPIRY = "certificate expiry"
+    CONNECTION = "connection"
+    KEY_OPERATIONS = "key operations"
 
 
 class DamagedConfiguration(Conflict):
@@ -183,8 +203,11 @@ class ClientState:
 class ClientFinding(Finding):
     """A finding of `client check`, with the host and the component of the client that it is about."""
 
+    what: ClientAspect
     host: str
     component: str
+    version: str = field(default="", compare=False)
+    """The component's release, if it is known."""
     unhealthy_hsms: tuple[str, ...] = ()
     """The HSMs whose failure explains why the host is not connected to all."""
     is_pending: bool = False
@@ -236,13 +259,16 @@ def check_client(state: ClientState, expected: ExpectedClient, now: datetime) ->
     findings = [_finding(state.host, "host", _check_clock(abs(state.time - now)))]
     for component in state.components:
         checks = _check_component(state, component, expected, now)
-        findings += [_finding(state.host, component.name, check) for check in checks]
+        findings += [_finding(state.host, component.name, check, component.version) for check in checks]
     return tuple(findings)
 
 
-def _finding(host: str, component: str, check: Finding) -> ClientFinding:
+def _finding(host: str, component: str, check: Finding, version: str = "") -> ClientFinding:
     fix = "" if check.level is FindingLevel.OK else check.fix
-    return ClientFinding(check.what, check.level, check.says, fix, host=host, component=component)
+    aspect = ClientAspect(check.what)
+    return ClientFinding(
+        what=aspect, level=check.level, says=check.says, fix=fix, host=host, component=component, version=version
+    )
 
 
 def _check_component(
@@ -251,34 +277,36 @@ def _check_component(
     """Check the release of a component and its configuration."""
     if component.version:
         level, says = judge_release(component.version, expected.hsm_type, component.name)
-        yield Finding("version", level, says, "update the CloudHSM client on that host")
+        yield Finding(ClientAspect.VERSION, level, says, "update the CloudHSM client on that host")
     configure: str = Command("client configure", state.host, cluster=SAME_CLUSTER)
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
     if component.configuration is None:
         fix = component.damage_on(state.host).hint if component.is_damaged else configure
-        yield Finding("configuration", FindingLevel.BAD, component.problem, fix)
+        yield Finding(ClientAspect.CONFIGURATION, FindingLevel.BAD, component.problem, fix)
         return
     entry = component.configuration.entry_for(expected.cluster_id)
     if entry is None:
-        yield Finding("cluster", FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure)
+        yield Finding(
+            ClientAspect.OTHER_CLUSTER, FindingLevel.BAD, f"{expected.cluster_id} is not configured", configure
+        )
         return
     retry = component.configuration.retry_mode or "standard"
     if entry.tunnel:
         says = f"{entry.tunnel} is the host itself, as with a tunnel, so hsmctl cannot tell which cluster answers"
-        yield Finding(TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure)
+        yield Finding(ClientAspect.TUNNEL, FindingLevel.WARN, says, "only to connect without the tunnel: " + configure)
     else:
-        yield Finding("addresses", *_check_addresses(entry, expected), configure)
+        yield Finding(ClientAspect.ADDRESSES, *_check_addresses(entry, expected), configure)
         yield from _check_ports(entry, configure)
     install_ca = Command("client install-ca", state.host, cluster=SAME_CLUSTER)
     if is_relative(entry.ca_file):
         fix = install_ca if component.takes_paths else f"make hsm_ca_file an absolute path in {component.path}"
         level = FindingLevel.WARN if entry.ca_file in expected.trusted else FindingLevel.BAD
-        yield Finding(CA_PATH, level, _RELATIVE.format(entry.ca_file), fix)
+        yield Finding(ClientAspect.CA_PATH, level, _RELATIVE.format(entry.ca_file), fix)
     else:
-        yield Finding("CA", *_check_ca(entry, now, expected.trusted), install_ca)
+        yield Finding(ClientAspect.CA, *_check_ca(entry, now, expected.trusted), install_ca)
     yield _check_availability_setting(component, entry, expected)
-    yield Finding("retry mode", _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
+    yield Finding(ClientAspect.RETRY_MODE, _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
     yield _check_file_mode(component)
     yield from _check_client_certificate(state, component, entry, configure)
 
@@ -293,15 +321,17 @@ def _check_client_certificate(
     if relative_path := next(filter(is_relative, paths), None):
         fix = "give absolute paths: " + certificate_command(state.host) if component.own_tool else configure
         level = FindingLevel.BAD if missing_files else FindingLevel.WARN
-        yield Finding(CERTIFICATE, level, _RELATIVE.format(relative_path), fix)
+        yield Finding(ClientAspect.CERTIFICATE, level, _RELATIVE.format(relative_path), fix)
     elif missing_files:
         fix = configure
         if component.own_tool:
             fix = "put the files there, or set other paths: " + certificate_command(state.host)
-        yield Finding(CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix)
+        yield Finding(ClientAspect.CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix)
     elif unreadable_files and component.name == "cli":
         fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
-        yield Finding(CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix)
+        yield Finding(
+            ClientAspect.CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
+        )
 
 
 def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:
@@ -314,7 +344,7 @@ def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:
     if other_ports:
         level = FindingLevel.WARN if set(other_ports) <= set(reserved_ports) else FindingLevel.BAD
         says = f"port {', '.join(other_ports)} is configured, but clients use {usual_port}"
-        yield Finding("port", level, says, configure)
+        yield Finding(ClientAspect.PORT, level, says, configure)
 
 
 def _warn_unless(good: bool) -> FindingLevel:  # noqa: FBT001 - the only argument
@@ -323,7 +353,7 @@ def _warn_unless(good: bool) -> FindingLevel:  # noqa: FBT001 - the only argumen
 
 def _check_clock(skew: timedelta) -> Finding:
     fix = "synchronize the clock: TLS and MFA depend on it"
-    return Finding("clock", _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix)
+    return Finding(ClientAspect.CLOCK, _warn_unless(skew <= MOST_SKEW), f"{skew.total_seconds():.0f} s off", fix)
 
 
 def _check_availability_setting(component: Component, entry: ConfiguredCluster, expected: ExpectedClient) -> Finding:
@@ -332,24 +362,29 @@ def _check_availability_setting(component: Component, entry: ConfiguredCluster, 
     It must be off for a cluster with one HSM, and should be on for a larger one.
     """
     if expected.is_parked:
-        return Finding(AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked")
+        return Finding(ClientAspect.AVAILABILITY, FindingLevel.OK, "not judged, because the cluster is parked")
     if expected.has_single_hsm and not entry.availability_check:
-        return Finding(AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires")
+        return Finding(ClientAspect.AVAILABILITY, FindingLevel.OK, "disabled, as one HSM requires")
     if expected.has_single_hsm:
         disable = f"run configure-{component.name} --disable-key-availability-check on that host"
         if not component.own_tool:
             disable = f"set disable_key_availability_check in {component.path}"
         fix = f"{disable}, or add an HSM: " + Command("hsm add", cluster=expected.cluster_id)
-        return Finding(AVAILABILITY, FindingLevel.BAD, "on, so every key is refused while the cluster has one HSM", fix)
+        return Finding(
+            ClientAspect.AVAILABILITY,
+            FindingLevel.BAD,
+            "on, so every key is refused while the cluster has one HSM",
+            fix,
+        )
     says = "on" if entry.availability_check else "disabled, so a new key may exist on only one HSM"
     fix = "enable it, unless it was disabled on purpose"
-    return Finding(AVAILABILITY, _warn_unless(entry.availability_check), says, fix)
+    return Finding(ClientAspect.AVAILABILITY, _warn_unless(entry.availability_check), says, fix)
 
 
 def _check_file_mode(component: Component) -> Finding:
     level = FindingLevel.BAD if component.mode & 0o022 else FindingLevel.OK
     fix = f"writable by other users: chmod go-w {shell_word(component.path)}"
-    return Finding("mode", level, f"{component.mode:04o}", fix)
+    return Finding(ClientAspect.FILE_MODE, level, f"{component.mode:04o}", fix)
 
 
 def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[FindingLevel, str]:

@@ -323,34 +323,50 @@ def _user_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
             yield login_test_step(user.name, user.sink)
 
 
-_STAGES: Mapping[str, str] = {
-    ClusterAction.CHECK_CA: "Passwords",
-    UpAction.PROVIDE_PASSWORD: "Passwords",
-    ClusterAction.CREATE_CLUSTER: "Cluster",
-    UpAction.ADMIT_CLIENT: "Cluster",
-    ClusterAction.WAIT_CSR: "Verify hardware",
-    ClusterAction.SIGN_CSR: "Sign certificate",
-    UpAction.EXPORT_CSR: "Sign certificate",
-    UpAction.SET_UP_CLIENT: "Client host",
-    ClusterAction.INITIALIZE: "Initialize",
-    ClusterAction.ACTIVATE: "Activate",
-    UpAction.ADD_USER: "Users",
-    UpAction.CHECK_SYNC: "Sync check",
+class UpStage(StrEnum):
+    """A group of steps of `cluster up`; the value is its heading."""
+
+    PASSWORDS = "Passwords"
+    CLUSTER = "Cluster"
+    FIRST_HSM = "First HSM"
+    VERIFY = "Verify hardware"
+    SIGN = "Sign certificate"
+    CLIENT = "Client host"
+    INITIALIZE = "Initialize"
+    ACTIVATE = "Activate"
+    USERS = "Users"
+    MORE_HSMS = "More HSMs"
+    SYNC_CHECK = "Sync check"
+
+
+_STAGES: Mapping[str, UpStage] = {
+    ClusterAction.CHECK_CA: UpStage.PASSWORDS,
+    UpAction.PROVIDE_PASSWORD: UpStage.PASSWORDS,
+    ClusterAction.CREATE_CLUSTER: UpStage.CLUSTER,
+    UpAction.ADMIT_CLIENT: UpStage.CLUSTER,
+    ClusterAction.WAIT_CSR: UpStage.VERIFY,
+    ClusterAction.SIGN_CSR: UpStage.SIGN,
+    UpAction.EXPORT_CSR: UpStage.SIGN,
+    UpAction.SET_UP_CLIENT: UpStage.CLIENT,
+    ClusterAction.INITIALIZE: UpStage.INITIALIZE,
+    ClusterAction.ACTIVATE: UpStage.ACTIVATE,
+    UpAction.ADD_USER: UpStage.USERS,
+    UpAction.CHECK_SYNC: UpStage.SYNC_CHECK,
 }
 
 
-def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[str, list[int]]:
+def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[UpStage, list[int]]:
     """Group the numbers of a plan's steps by their stage, in order, for a display of its progress.
 
     A step that `_STAGES` does not list belongs to the stage before it. Once further HSMs are added, every step up to
-    the sync check belongs to "More HSMs".
+    the sync check belongs to that stage.
     """
-    numbers_by_stage: dict[str, list[int]] = {}
-    stage = "Cluster"
+    numbers_by_stage: dict[UpStage, list[int]] = {}
+    stage = UpStage.CLUSTER
     for number, step in enumerate(steps, 1):
         if step.action in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
-            stage = "First HSM" if step.inputs["name"] == _FIRST_HSM else "More HSMs"
-        elif stage != "More HSMs" or step.action == UpAction.CHECK_SYNC:
+            stage = UpStage.FIRST_HSM if step.inputs["name"] == _FIRST_HSM else UpStage.MORE_HSMS
+        elif stage != UpStage.MORE_HSMS or step.action == UpAction.CHECK_SYNC:
             stage = _STAGES.get(step.action, stage)
         numbers_by_stage.setdefault(stage, []).append(number)
     return numbers_by_stage

@@ -185,6 +185,6 @@ def _build_options(option_values: dict[str, Any], source: CertificateSource) -> 
 
 
 def _read_certificate_file(path: str) -> bytes:
-    if data := read_all(path, "certificate", seconds_left()):
+    if data := read_all(path, "certificate", seconds_left(), is_x509=True):
         return data
     raise UsageError(path, "the file is empty", "give a certificate, as PEM or DER")

@@ -18,6 +18,8 @@ from hsmctl.integration.rules.host import HostFile
 TOP = r"\A"
 """A value of `MarkedBlock.before` that puts the block at the start of the file; `END` puts it at the end."""
 END = r"\Z"
+CERTIFICATE_TOPIC = "certificate"
+KEY_REFERENCE_TOPIC = "key reference"
 _WAS_EMPTY = "# This file was empty, and stays when these lines are removed.\n"
 
 
@@ -248,11 +250,7 @@ def _disabled_prefix(integration_name: str) -> str:
 
 
 def _describe_change(change: OwnFile | EditedFile | None, old_text: str) -> list[str]:
-    """Return the lines that show one file's change in a plan. The old content of a secret file is never shown.
-
-    An own file gets only a heading, without a diff, if it is a copy, is not `derived`, or is a certificate or a key
-    reference (the file by which a server finds its key).
-    """
+    """Return the lines that show one file's change in a plan. The old content of a secret file is never shown."""
     if change is None:
         return ["deleted"]
     if isinstance(change, EditedFile):
@@ -260,7 +258,7 @@ def _describe_change(change: OwnFile | EditedFile | None, old_text: str) -> list
     heading = f"{change.topic}, owner {change.owner}, mode {change.mode:04o}"
     if change.copy_of:
         return [f"{heading}, a copy of {change.copy_of}"]
-    if not change.derived or change.topic in ("certificate", "key reference"):
+    if not change.derived or change.topic in (CERTIFICATE_TOPIC, KEY_REFERENCE_TOPIC):
         return [heading]
     return [heading, *_diff_lines("" if change.secret and not change.edited else old_text, change.content)]
 

@@ -14,7 +14,13 @@ from pathlib import PurePosixPath
 
 from hsmctl.base.findings import Finding
 from hsmctl.integration.rules import java, openssl, oracle
-from hsmctl.integration.rules.file_parts import FilePart, MarkedBlock, OwnFile, lines
+from hsmctl.integration.rules.file_parts import (
+    CERTIFICATE_TOPIC,
+    FilePart,
+    MarkedBlock,
+    OwnFile,
+    lines,
+)
 from hsmctl.integration.rules.finding import bad, ok
 from hsmctl.integration.rules.host import HostFile, layout_of
 from hsmctl.integration.rules.integration import (
@@ -190,7 +196,7 @@ def _service_parts(integration: Integration) -> Iterator[FilePart]:
 
 def _certificate_files(integration: Integration) -> Iterator[OwnFile]:
     for key in integration.keys if integration.product is not Product.PKCS11 else ():
-        yield OwnFile(path=integration.path(f"{key.kind}.crt"), topic="certificate", content=key.certificate)
+        yield OwnFile(path=integration.path(f"{key.kind}.crt"), topic=CERTIFICATE_TOPIC, content=key.certificate)
 
 
 def _drop_in_folder(integration: Integration) -> str:

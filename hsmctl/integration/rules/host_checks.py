@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import pluralize, shell_word
-from hsmctl.integration.rules.file_parts import FilePart, OwnFile
+from hsmctl.integration.rules.file_parts import CERTIFICATE_TOPIC, KEY_REFERENCE_TOPIC, FilePart, OwnFile
 from hsmctl.integration.rules.finding import bad, ok, unknown, warn
 from hsmctl.integration.rules.host import HostFile, HostSoftware, ServiceState, main_file
 from hsmctl.integration.rules.integration import SERVERS, Integration, Product
@@ -20,7 +20,7 @@ SESSIONS = 1024
 _EFFECTS = {
     "environment": "the service starts without the library's environment variables",
     "OpenSSL": "OpenSSL does not load the HSM library",
-    "key reference": "the server cannot find its key",
+    KEY_REFERENCE_TOPIC: "the server cannot find its key",
     "env": "NGINX removes this variable from its workers",
     "ssl_engine": "NGINX cannot load keys through the engine",
 }
@@ -59,7 +59,7 @@ def _describe_difference(part: FilePart, file: HostFile | None) -> str:
         return _append_effect(f"{part.path} is missing", part.topic)
     if isinstance(part, OwnFile) and not part.derived:
         return ""
-    if isinstance(part, OwnFile) and (part.secret or part.topic == "certificate"):
+    if isinstance(part, OwnFile) and (part.secret or part.topic == CERTIFICATE_TOPIC):
         if file.content == part.content:
             return ""
         return f"{part.path} differs from what hsmctl would write"

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from textwrap import wrap
 from urllib.parse import quote
 
-from hsmctl.integration.rules.file_parts import OwnFile, lines
+from hsmctl.integration.rules.file_parts import KEY_REFERENCE_TOPIC, OwnFile, lines
 from hsmctl.integration.rules.integration import BY_REFERENCE, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.plain_text import openssl_value
 
@@ -47,7 +47,7 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
         if integration.product is Product.HAPROXY:
             content = key.certificate + content
         path = key_source(integration, key)
-        yield OwnFile(path=path, topic="key reference", content=content, mode=0o400, derived=derived)
+        yield OwnFile(path=path, topic=KEY_REFERENCE_TOPIC, content=content, mode=0o400, derived=derived)
 
 
 def key_source(integration: Integration, key: ServiceKey) -> str:

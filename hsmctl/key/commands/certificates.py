@@ -222,7 +222,7 @@ def import_certificate(
     check_change_allowed(session, choice, break_glass)
     connection = session.connection
     file_certificates = KeyFormats().certificates(
-        read_all(file, "certificate", choice.seconds), passphrase_reader(session, file, passphrase_file)
+        read_all(file, "certificate", choice.seconds, is_x509=True), passphrase_reader(session, file, passphrase_file)
     )
     key_name = None
     if key is not None:

@@ -26,7 +26,7 @@ _KEY_FILE_LIMIT = 256 * 1024
 """Maximum bytes of a file with keys, certificates, a request or a signature."""
 
 
-def read_all(path: str, what: str, seconds: float) -> bytes:
+def read_all(path: str, what: str, seconds: float, *, is_x509: bool = False) -> bytes:
     """Read a whole file, or standard input for `-`.
 
     Raises UsageError if the content is longer than the limit, or damaged.
@@ -36,7 +36,8 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
     Raises Unreachable if it has not ended after `seconds`.
 
     Args:
-        what: The kind of content, such as "certificate", for error messages and the format check.
+        what: The kind of content, such as "certificate", for error messages.
+        is_x509: Whether it is a certificate or request, whose format is then checked.
     """
     data = read_at_most(read_parts(path, seconds), _KEY_FILE_LIMIT)
     if len(data) > _KEY_FILE_LIMIT:
@@ -44,20 +45,19 @@ def read_all(path: str, what: str, seconds: float) -> bytes:
             f"{what} {path}", f"it is longer than {_KEY_FILE_LIMIT:,} bytes", "check that it is the right file"
         )
     if path != "-":
-        _check_not_damaged(data, path, what)
+        _check_not_damaged(data, path, what, is_x509=is_x509)
     return data
 
 
-def _check_not_damaged(data: bytes, path: str, what: str) -> None:
+def _check_not_damaged(data: bytes, path: str, what: str, *, is_x509: bool) -> None:
     """Raise UsageError for damaged PEM or DER here, because the later parsers cannot name the file.
 
     `pem_blocks` is called only for its error about an incomplete or damaged block. JSON is exempt, although a string in
-    it may contain PEM. A certificate or request must also be in a known format: `file_parts` returns the objects that
-    it recognizes.
+    it may contain PEM.
     """
     if b"-----BEGIN " in data and not data.lstrip().startswith((b"{", b"[")):
         pem_blocks(data, path)
-    if what in ("certificate", "request") and not file_parts(data):
+    if is_x509 and not file_parts(data):
         why = "the file is not PEM or complete DER" if data else "the file is empty"
         raise UsageError(f"cannot read the {what} {path}", why, "check that it is the right file, and copy it again")
 

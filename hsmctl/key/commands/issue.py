@@ -122,10 +122,10 @@ def issue_certificate(
     order = CertificateOrder(
         purposes=profiles, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
     )
-    request = read_all(csr, "request", choice.seconds)
+    request = read_all(csr, "request", choice.seconds, is_x509=True)
     ca_file = b""
     if ca_cert:
-        ca_file = read_all(ca_cert, "certificate", choice.seconds)
+        ca_file = read_all(ca_cert, "certificate", choice.seconds, is_x509=True)
         if not ca_file:
             raise UsageError(ca_cert, "the file is empty", "give the CA's certificate")
     issued = session.connection.use(CertificateIssuer).issue(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 
 import click
 
@@ -26,7 +27,18 @@ from hsmctl.kms.commands.options import ca_option, client_option, store_argument
 from hsmctl.kms.rules.store import FAILED, cause, next_command
 from hsmctl.kms.store_checks import StoreChecks
 
-_MARKS = {"met": Mark.REPORTED, "not met": Mark.BAD, "unknown": Mark.UNREADABLE}
+
+class _RequirementResult(StrEnum):
+    MET = "met"
+    NOT_MET = "not met"
+    UNKNOWN = "unknown"
+
+
+_MARKS: dict[str, Mark] = {
+    _RequirementResult.MET: Mark.REPORTED,
+    _RequirementResult.NOT_MET: Mark.BAD,
+    _RequirementResult.UNKNOWN: Mark.UNREADABLE,
+}
 _NOT_CHECKED = (
     "Not checked: the password of kmsuser, whether anyone else is logged in as kmsuser, and whether it ever had MFA"
 )
@@ -150,11 +162,11 @@ def _store_row(store: KeyStore) -> KeyStoreRow:
 
 def _requirement_row(requirement: Precondition) -> RequirementRow:
     if requirement.holds:
-        result = "met"
+        result = _RequirementResult.MET
     elif requirement.unknown:
-        result = "unknown"
+        result = _RequirementResult.UNKNOWN
     else:
-        result = "not met"
+        result = _RequirementResult.NOT_MET
     fix, problem = (None, None) if requirement.holds else (requirement.fix, requirement.refusal)
     return RequirementRow(
         what=requirement.what,
@@ -168,9 +180,9 @@ def _requirement_row(requirement: Precondition) -> RequirementRow:
 
 def _exit_code(rows: Sequence[RequirementRow]) -> ExitCode:
     results = {row.result for row in rows}
-    if "not met" in results:
+    if _RequirementResult.NOT_MET in results:
         return ExitCode.NO
-    if "unknown" in results:
+    if _RequirementResult.UNKNOWN in results:
         return ExitCode.PARTIAL
     return ExitCode.OK
 
@@ -203,9 +215,9 @@ def _show_lines(shown: KeyStoreShown, page: Page) -> list[str]:
 
 def _requirement_lines(rows: Sequence[RequirementRow], page: Page) -> Iterator[str]:
     """Yield the requirements that are not met; `-o wide` lists all, with how each is known."""
-    met = sum(row.result == "met" for row in rows)
+    met = sum(row.result == _RequirementResult.MET for row in rows)
     if met == len(rows):
-        yield f"{_MARKS['met'].glyph} All {met} KMS requirements passed (-o wide lists them)"
+        yield f"{_MARKS[_RequirementResult.MET].glyph} All {met} KMS requirements passed (-o wide lists them)"
     else:
         yield f"{met} of {len(rows)} KMS requirements passed"
     for row in rows if page.wide else (row for row in rows if row.problem):

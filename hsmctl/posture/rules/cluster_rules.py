@@ -18,7 +18,7 @@ from hsmctl.base.findings import FindingLevel, RuleSeverity
 from hsmctl.base.settings.hints import SET_CUSTOMER_CA, add_waiver
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM
-from hsmctl.host.rules.client_check import ClientFinding
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.posture.rules.facts import KEY_COVERAGE, ClusterFacts
 from hsmctl.posture.rules.observation import (
@@ -335,14 +335,17 @@ def check_client_hosts(
     for host, outcome in hosts.items():
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
-        # The check `cluster` fails for a component that lacks this cluster; `addresses` runs for one that has it.
-        elif {check.what for check in outcome.value} & {"cluster", "addresses"} == {
-            "cluster"
-        } and host not in facts.listed_hosts:
+        elif _serves_only_other_clusters(outcome.value) and host not in facts.listed_hosts:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
             findings = (_client_finding(check) for check in outcome.value if check.level is not FindingLevel.OK)
             yield from kept_if_empty(findings, f"{host} passes all {len(outcome.value)} checks")
+
+
+def _serves_only_other_clusters(checks: tuple[ClientFinding, ...]) -> bool:
+    """Return whether no component has this cluster; one that has it gets its addresses checked."""
+    aspects = {check.what for check in checks}
+    return ClientAspect.OTHER_CLUSTER in aspects and ClientAspect.ADDRESSES not in aspects
 
 
 def _client_finding(check: ClientFinding) -> PostureFinding:

@@ -75,6 +75,10 @@ class StatusFindingRow:
     """The index, among the cluster's findings, of the one that causes this one; null if there is none."""
 
 
+class DatedFindingRow(StatusFindingRow):
+    """A row whose sentence tells the age of its data. A field for that would appear in JSON."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateRow:
     """Describes one certificate that hsmctl has seen."""
@@ -373,7 +377,8 @@ def _finding_row(finding: Problem) -> StatusFindingRow:
     If that check could not read AWS's counts (the level `CONTROL`), its sentence becomes the row's `error`, by which
     the text output merges findings.
     """
-    row = StatusFindingRow(
+    row_class = DatedFindingRow if finding.says_age else StatusFindingRow
+    row = row_class(
         topic=finding.topic,
         about=finding.about or None,
         severity=finding.severity,

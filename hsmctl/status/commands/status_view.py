@@ -28,6 +28,7 @@ from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.status.commands.status_document import (
     CertificateRow,
     ClusterStatusRow,
+    DatedFindingRow,
     StatusFindingRow,
     StatusShown,
     UnfinishedRow,
@@ -200,12 +201,11 @@ def _times_note(finding: StatusFindingRow, page: Page) -> str:
     """Return a note such as " (seen 2 h ago)" about how long a finding has lasted or how old its data is.
 
     Only wide output has both. For a hold, `at` is when it was set, and so says how long it has lasted. The age is left
-    out where the finding's sentence already gives it: for an old backup, and for a stored problem whose `brief` is
-    "unresolved".
+    out where the finding's sentence already gives it.
     """
     since = finding.at if finding.cause == Cause.HELD else finding.since
     seen_at = finding.at
-    if finding.cause in (Cause.HELD, Cause.TOO_OLD) or finding.brief == "unresolved":
+    if finding.cause in (Cause.HELD, Cause.TOO_OLD) or isinstance(finding, DatedFindingRow):
         seen_at = None
     if not page.wide:
         if seen_at and page.now - seen_at >= _CURRENT:

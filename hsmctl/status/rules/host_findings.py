@@ -14,13 +14,13 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
-from hsmctl.host.rules.client_check import AVAILABILITY, CERTIFICATE_EXPIRY, TUNNEL, ClientFinding
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
-_MAY_BE_INTENDED = (AVAILABILITY, TUNNEL)
+_MAY_BE_INTENDED = (ClientAspect.AVAILABILITY, ClientAspect.TUNNEL)
 """Aspects whose warnings count as OK, because they can be deliberate and no setting could say so. They are the SDK's
 key availability check, and a connection through a forwarded port."""
 
@@ -43,11 +43,10 @@ def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterato
             yield _unchecked_host_problem(facts, host, outcome.error)
             continue
         findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK]
-        findings = [
-            finding for finding in findings if finding.what != CERTIFICATE_EXPIRY
-        ]  # certificate_findings.py has those
+        # certificate_findings.py reports expiries.
+        findings = [finding for finding in findings if finding.what != ClientAspect.CERTIFICATE_EXPIRY]
         if host in blocked_hosts or any(map(_explains_connection, findings)):
-            findings = [finding for finding in findings if finding.what != "connection"]
+            findings = [finding for finding in findings if finding.what != ClientAspect.CONNECTION]
         findings = [finding for finding in findings if not any(map(facts.is_unhealthy, finding.unhealthy_hsms))]
         problems += _host_problems(host, findings)
     for problem in problems:
@@ -100,9 +99,9 @@ def _unchecked_host_problem(facts: Facts, host: str, error: HsmctlError) -> Prob
 
 def _explains_connection(finding: ClientFinding) -> bool:
     """Return whether a finding is a fault of `cloudhsm-cli` that would keep it from connecting."""
-    if finding.component != "cli" or finding.what in ("connection", *_MAY_BE_INTENDED):
+    if finding.component != "cli" or finding.what in (ClientAspect.CONNECTION, *_MAY_BE_INTENDED):
         return False
-    return finding.level is FindingLevel.BAD or finding.what == "addresses"
+    return finding.level is FindingLevel.BAD or finding.what == ClientAspect.ADDRESSES
 
 
 def _host_problems(host: str, findings: Sequence[ClientFinding]) -> Iterator[Problem]:
@@ -117,7 +116,7 @@ def _host_problems(host: str, findings: Sequence[ClientFinding]) -> Iterator[Pro
         yield Problem(
             topic=StatusTopic.REACH,
             severity=severity,
-            cause=Cause.NOT_CONNECTED if finding.what == "connection" else Cause.CLIENT_SETUP,
+            cause=Cause.NOT_CONNECTED if finding.what == ClientAspect.CONNECTION else Cause.CLIENT_SETUP,
             brief="client set-up",
             says=f"client {host}, {finding.what} of {' and '.join(components)}: " + finding.says,
             about=f"client {host}",

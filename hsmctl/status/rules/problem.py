@@ -209,6 +209,8 @@ class Problem:
     """How strong the evidence is; None if the problem is that something is unknown."""
     as_of: datetime | None = None
     """The time of the evidence; None if it was read just now."""
+    says_age: bool = False
+    """Whether `says` tells how old the evidence is."""
     measurement: Measurement = Measurement()
     path: PathFault = PathFault()
     sync_finding: SyncFinding | None = None

@@ -294,6 +294,7 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             _convert_sentence(problem, facts),
             brief=problem.found_in.verdict,
             says=f"{last_or_earlier} {problem.finding.says}",
+            says_age=False,
         )
         if unseen is None:
             candidates.append(result)
@@ -463,10 +464,11 @@ def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         about=" ".join(stored.subject).strip(),
         discriminator=stored.problem_id,
         as_of=seen_at,
+        says_age=True,
         remedy=Remedy(fix=Fix(command=Command("sync check", cluster=cluster_id))),
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
-        return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key")
+        return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key", says_age=False)
     if open_problem.standing is not ProblemStanding.CURRENT or open_problem.found_in.verdict in UNFINISHED_VERDICTS:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:

@@ -47,6 +47,9 @@ from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 
+_ONLY_FIRST = "only first"
+_ONLY_SECOND = "only second"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SideRow:
@@ -358,9 +361,9 @@ def _different_key_row(row: ComparedKey) -> DifferentKeyRow:
 def _difference_word(row: ComparedKey) -> str:
     first, second = row.cells
     if first is Cell.MISSING:
-        return "only second"
+        return _ONLY_SECOND
     if second is Cell.MISSING:
-        return "only first"
+        return _ONLY_FIRST
     return row.worst
 
 
@@ -394,7 +397,7 @@ def _clone_lacks_keys(diff: SyncDiff) -> bool:
     Clusters with the same cluster certificate are clones: one was restored from a backup of the other.
     """
     are_clones = any(fact.kind == SettingKind.CA and fact.same and fact.first != ABSENT for fact in diff.facts)
-    return are_clones and any(row.found == "only first" and not row.renamed for row in diff.keys)
+    return are_clones and any(row.found == _ONLY_FIRST and not row.renamed for row in diff.keys)
 
 
 def _mark(diff: SyncDiff) -> Mark:
@@ -430,7 +433,7 @@ def _key_name(row: DifferentKeyRow | UncomparedKeyRow) -> str:
 
 
 def _key_table(diff: SyncDiff, page: Page) -> list[str]:
-    sides = {"only first": f"only on {diff.first.name}", "only second": f"only on {diff.second.name}"}
+    sides = {_ONLY_FIRST: f"only on {diff.first.name}", _ONLY_SECOND: f"only on {diff.second.name}"}
     columns: tuple[Column[DifferentKeyRow], ...] = (
         Column(title="KEY", cell=_key_name, shrinks=True),
         Column(title="TYPE", cell=lambda row: row.algorithm or "–"),

@@ -22,6 +22,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
     Certainty,
     Clue,
+    ClueSource,
     EvidenceKind,
     EvidenceLevel,
     NextStep,
@@ -192,7 +193,7 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
         hsms=reading.hsms,
         candidates=(),
         certainty=reading.certainty,
-        clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", "cloudhsm-cli")),
+        clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", ClueSource.CLI)),
     )
 
 
@@ -249,7 +250,7 @@ def _vanished_finding(
         effect="Applications that need it fail. It can be restored only while a backup has it.",
         references=finding.references,
         facts=finding.facts,
-        clues=(Clue("It is no longer listed", listing_sentence, "cloudhsm-cli"),),
+        clues=(Clue("It is no longer listed", listing_sentence, ClueSource.CLI),),
         steps=tuple(steps),
         listed_by=finding.listed_by,
     )

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, OTHER_CLUSTER, ClientChecks
+from hsmctl.access.client_checks import FIXED_BY_ADDRESSES, ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -25,7 +25,7 @@ from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
-from hsmctl.host.rules.client_check import TUNNEL, ClientFinding, ClientState
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, ClientState
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.expected_clients import ExpectedClients
@@ -41,16 +41,15 @@ from hsmctl.screens.state.verdicts.signs import (
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
-_FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, "CA", "mode", "retry mode")
-"""The topics of the findings for which `client fix` has a step. `FIXED_BY_ADDRESSES` are "addresses", "port",
-"configuration" (the file is unusable) and `OTHER_CLUSTER`."""
+_FIXED_BY_HSMCTL = (*FIXED_BY_ADDRESSES, ClientAspect.CA, ClientAspect.FILE_MODE, ClientAspect.RETRY_MODE)
+"""The topics of the findings for which `client fix` has a step."""
 _BRIEFS = {
-    ("addresses", FindingLevel.WARN): "outdated HSM addresses",
-    ("addresses", FindingLevel.BAD): "wrong or no HSM addresses",
-    (TUNNEL, FindingLevel.WARN): "behind a tunnel: cluster unknown",
-    ("CA", FindingLevel.BAD): "not the cluster's CA",
-    ("availability check", FindingLevel.WARN): "availability check is off",
-    ("availability check", FindingLevel.BAD): "refuses keys with one HSM",
+    (ClientAspect.ADDRESSES, FindingLevel.WARN): "outdated HSM addresses",
+    (ClientAspect.ADDRESSES, FindingLevel.BAD): "wrong or no HSM addresses",
+    (ClientAspect.TUNNEL, FindingLevel.WARN): "behind a tunnel: cluster unknown",
+    (ClientAspect.CA, FindingLevel.BAD): "not the cluster's CA",
+    (ClientAspect.AVAILABILITY, FindingLevel.WARN): "availability check is off",
+    (ClientAspect.AVAILABILITY, FindingLevel.BAD): "refuses keys with one HSM",
 }
 """Short texts, by topic and level, for the findings whose message is too long for a row."""
 
@@ -184,7 +183,7 @@ class ClientRow(NamedTuple):
         if not self.reading.checks:
             return Mark.ATTENTION, "configured for no cluster here"
         findings = [finding for check in self.reading.checks for finding in check.findings]
-        if sum(finding.what == "connection" for finding in findings) < len(self.reading.checks):
+        if sum(finding.what == ClientAspect.CONNECTION for finding in findings) < len(self.reading.checks):
             return NO_FINDING, "passed; connection not tested"
         return NO_FINDING, "passed and connected"
 
@@ -216,7 +215,7 @@ class ClientRow(NamedTuple):
         if self.reading is None:
             return None
         findings = (finding for check in self.reading.checks for finding in check.findings)
-        levels = {finding.level for finding in findings if finding.what == "connection"}
+        levels = {finding.level for finding in findings if finding.what == ClientAspect.CONNECTION}
         if not levels:
             return None
         if levels == {FindingLevel.OK}:
@@ -267,9 +266,9 @@ class ClientRow(NamedTuple):
         if step and not is_client_check:
             return step
         for cluster, finding in self.problems:
-            if finding.what == "configuration" and not isinstance(finding.fix, Command):
+            if finding.what == ClientAspect.CONFIGURATION and not isinstance(finding.fix, Command):
                 return Fix(says=finding.fix)
-            if finding.what in _FIXED_BY_HSMCTL and finding.what != OTHER_CLUSTER:
+            if finding.what in _FIXED_BY_HSMCTL and finding.what != ClientAspect.OTHER_CLUSTER:
                 return self._client_command_fix("fix", "Fix its configuration", cluster)
         if self.failed_probes or self.path_problems:
             explain = Command("net explain", cluster=SAME_CLUSTER, options={"--client": self.name})
@@ -291,7 +290,7 @@ class ClientRow(NamedTuple):
 
 def finding_words(finding: ClientFinding) -> str:
     """Return a finding's message, prefixed with its topic unless the message already names that."""
-    if finding.what in ("connection", "port", OTHER_CLUSTER):
+    if finding.what in (ClientAspect.CONNECTION, ClientAspect.PORT, ClientAspect.OTHER_CLUSTER):
         return finding.says
     return f"{finding.what}: {finding.says}"
 

@@ -30,7 +30,7 @@ from hsmctl.cluster.rules.initialization import InitializationStatus, Initializa
 from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import SIGNED, Initializations
-from hsmctl.initialization.rules.up_steps import NOUN, group_steps_by_stage, needs_activation, needs_signature
+from hsmctl.initialization.rules.up_steps import NOUN, UpStage, group_steps_by_stage, needs_activation, needs_signature
 from hsmctl.state.rules.initialization import ANCHOR, Initialization
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 
@@ -68,17 +68,17 @@ _TITLES = {
     Stage.MORE_HSMS: "More AZs",
 }
 _STAGE_BY_PLAN_GROUP = {
-    "Passwords": Stage.PREPARE,
-    "Cluster": Stage.CLUSTER,
-    "First HSM": Stage.FIRST_HSM,
-    "Verify hardware": Stage.VERIFY,
-    "Sign certificate": Stage.SIGN,
-    "Client host": Stage.CLIENT,
-    "Initialize": Stage.INITIALIZE,
-    "Activate": Stage.ACTIVATE,
-    "Users": Stage.USERS,
-    "More HSMs": Stage.MORE_HSMS,
-    "Sync check": Stage.MORE_HSMS,
+    UpStage.PASSWORDS: Stage.PREPARE,
+    UpStage.CLUSTER: Stage.CLUSTER,
+    UpStage.FIRST_HSM: Stage.FIRST_HSM,
+    UpStage.VERIFY: Stage.VERIFY,
+    UpStage.SIGN: Stage.SIGN,
+    UpStage.CLIENT: Stage.CLIENT,
+    UpStage.INITIALIZE: Stage.INITIALIZE,
+    UpStage.ACTIVATE: Stage.ACTIVATE,
+    UpStage.USERS: Stage.USERS,
+    UpStage.MORE_HSMS: Stage.MORE_HSMS,
+    UpStage.SYNC_CHECK: Stage.MORE_HSMS,
 }
 
 

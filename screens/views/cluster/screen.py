@@ -204,7 +204,7 @@ class ClusterScreen(ClusterBaseScreen):
         return lines
 
     def _cluster_lines(self, room: Size) -> list[Spans]:
-        facts = [fact for fact in cluster_facts(self.cluster) if fact[0] not in ("HSMs", "Region", "Certificates")]
+        facts = list(cluster_facts(self.cluster, is_complete=False))
         return [*section("", facts, room.width), *certificate_lines(self.cluster)]
 
     def _columns(self) -> tuple[TableColumn[Hsm], ...]:

@@ -218,6 +218,7 @@ class _Meter(NamedTuple):
     most: int
     """The limit."""
     mark: Mark
+    is_asymmetric: bool = False
 
 
 def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *, roomy: bool) -> list[Spans]:
@@ -241,7 +242,7 @@ def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> 
     if status is None or status.facts is None:
         return ""
     meter = next(_meters(status.cluster, status))
-    if meter.what != "keys" or meter.part is None:
+    if meter.is_asymmetric or meter.part is None:
         return ""
     check = status.facts.last_check
     listed_by_check = check.key_count.total if check and check.key_count else None
@@ -268,7 +269,9 @@ def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
         finding = findings_by_resource.get(resource)
         asymmetric = findings_by_resource.get("asymmetric keys")
         if resource == "keys" and asymmetric and asymmetric.mark.tone is not Tone.GOOD:
-            yield _Meter("RSA, EC", asymmetric.measurement.value, type_limits.asymmetric, asymmetric.mark)
+            yield _Meter(
+                "RSA, EC", asymmetric.measurement.value, type_limits.asymmetric, asymmetric.mark, is_asymmetric=True
+            )
             continue
         used_fraction: float | None = None
         if resource == "HSMs":

@@ -32,6 +32,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
     Clue,
+    ClueSource,
     ClusterEvidence,
     EvidenceKind,
     SyncFinding,
@@ -46,7 +47,6 @@ _RESULT_BY_CAUSE = {
     "different": "different key value",
 }
 """The text of the RESULT column for each cause of a finding."""
-_CLI = "cloudhsm-cli"
 
 
 class Compared(NamedTuple):
@@ -141,20 +141,26 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
             f"{evidence.host} was connected to {evidence.connected} of {pluralize(len(evidence.active), 'HSM')}."
         )
         if row.kind is EvidenceKind.QUORUM:
-            yield Clue("The HSMs need the same approvals", f'No value is "inconsistent". {connection_text}', _CLI)
+            yield Clue(
+                "The HSMs need the same approvals", f'No value is "inconsistent". {connection_text}', ClueSource.CLI
+            )
         else:
             whose = "Its" if row.reference else "Their"
             says = f'{whose} cluster-coverage is "full". {connection_text}'
-            yield Clue(f"Found {row.result}", says, _CLI)
+            yield Clue(f"Found {row.result}", says, ClueSource.CLI)
     metric = {EvidenceKind.KEY: KEY_METRIC, EvidenceKind.USER: USER_METRIC}.get(row.kind, "")
     if counts := evidence.counts.get(metric):
         low = min(counts.values())
         high = max(counts.values())
         hsms_counted = f"{len(counts)} of {pluralize(len(evidence.active), 'HSM')}"
         if low == high:
-            yield Clue(f"The {row.kind} counts are equal", f"{metric} is {low:,} on {hsms_counted}.", "CloudWatch")
+            yield Clue(
+                f"The {row.kind} counts are equal", f"{metric} is {low:,} on {hsms_counted}.", ClueSource.CLOUDWATCH
+            )
         else:
-            yield Clue(f"The {row.kind} counts differ", f"{metric} is between {low:,} and {high:,}.", "CloudWatch")
+            yield Clue(
+                f"The {row.kind} counts differ", f"{metric} is between {low:,} and {high:,}.", ClueSource.CLOUDWATCH
+            )
 
 
 def _not_checked_clue(row: Compared, evidence: ClusterEvidence) -> Clue:

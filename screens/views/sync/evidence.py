@@ -13,11 +13,10 @@ from hsmctl.screens.widgets.detail import fact_lines, heading, in_columns
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.state.rules.past_check import PASSING_VERDICTS, PastCheck
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceLevel, SyncFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClueSource, EvidenceLevel, SyncFinding
 from hsmctl.sync.rules.verdict import check_mark
 
-_INFERRED = "inferred"
-_SOURCES = {"": "", _INFERRED: _INFERRED, "audit log": "from the audit log"}
+_SOURCES = {"": "", ClueSource.INFERRED: ClueSource.INFERRED, ClueSource.AUDIT_LOG: "from the audit log"}
 """The labels of clue sources that are not worded as "reported by …"."""
 
 
@@ -30,7 +29,7 @@ def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
     A finding without clues gets a single one from its own sentence. Its source is CloudWatch if the finding is from
     AWS's API (`EvidenceLevel.CONTROL`), and cloudhsm-cli if it is from a client host.
     """
-    source = "CloudWatch" if finding.source is EvidenceLevel.CONTROL else "cloudhsm-cli"
+    source = ClueSource.CLOUDWATCH if finding.source is EvidenceLevel.CONTROL else ClueSource.CLI
     sentence = finding.says[:1].upper() + finding.says[1:]
     clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)
     mark = finding.severity.mark
@@ -60,7 +59,7 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
     lines: list[Spans] = []
     for number, clue in enumerate(clues, 1):
         last = number == len(clues)
-        concludes = clue.source == _INFERRED
+        concludes = clue.source == ClueSource.INFERRED
         source_role = TextRole.WARN if concludes else TextRole.MUTED
         source = _SOURCES.get(clue.source, f"reported by {clue.source}"), source_role
         if concludes:

@@ -108,6 +108,15 @@ class Certainty(StrEnum):
     UNKNOWN = "unknown"
 
 
+class ClueSource:
+    """Where a clue is from. JSON and stored findings keep the case, which an enumeration would lose."""
+
+    CLI = "cloudhsm-cli"
+    CLOUDWATCH = "CloudWatch"
+    AUDIT_LOG = "audit log"
+    INFERRED = "inferred"
+
+
 @dataclass(frozen=True, slots=True)
 class Clue:
     """One piece of evidence behind a finding: a short `title`, and the details in `says`."""
@@ -180,6 +189,10 @@ class NextStep:
         if self.action is StepAction.REPLACE and self.says:
             return f"{title}: " + self.command, "  " + self.says
         return (f"{title}: " + self.command,)
+
+
+class AlternativeStep(NextStep):
+    """A step that is worded as the alternative to the one before it. A field for that would appear in JSON."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SESSION,
     Certainty,
     Clue,
+    ClueSource,
     ClusterEvidence,
     EvidenceKind,
     EvidenceLevel,
@@ -49,7 +50,6 @@ KEY_VALUE_ATTRIBUTES = frozenset(
 """Attributes of the key value. If they differ, HSMs hold different keys under one reference."""
 _USES = ("encrypt", "decrypt", "sign", "verify", "wrap", "unwrap", "derive")
 _PAIR_CLASSES = {"private-key", "public-key"}
-_CLI = "cloudhsm-cli"
 _KEEP_KEY_CAUTION = "Do not delete or recreate the key. A new key has a different value."
 
 
@@ -185,9 +185,11 @@ def _new_key_finding(key: ReportedKey, age: KeyPast, location: KeyLocation, evid
     candidates = tuple(sorted({*location.hsms, *location.candidates}))
     clues = [_listing_clue(key, age, evidence)]
     if age.made_at:
-        clues.append(Clue("The key is new", f"It was made at {format_minute(age.made_at)}.", "audit log"))
+        clues.append(Clue("The key is new", f"It was made at {format_minute(age.made_at)}.", ClueSource.AUDIT_LOG))
     elif age.made_after:
-        clues.append(Clue("The key is new", f"The check of {format_minute(age.made_after)} did not list it.", _CLI))
+        clues.append(
+            Clue("The key is new", f"The check of {format_minute(age.made_after)} did not list it.", ClueSource.CLI)
+        )
     return replace(
         _base_finding(key, evidence, says, SyncSeverity.NOTE),
         cause=COPYING,
@@ -214,7 +216,7 @@ def _listing_clue(key: ReportedKey, age: KeyPast, evidence: ClusterEvidence) -> 
         )
     if age.was_everywhere:
         says += " An earlier check listed it on every HSM."
-    return Clue("The key is not on every HSM", says, _CLI)
+    return Clue("The key is not on every HSM", says, ClueSource.CLI)
 
 
 def _where_missing(location: KeyLocation) -> str:
@@ -240,7 +242,7 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     Counts can be matched with a listing only if both cover the same HSMs (`sees_every_hsm`), and if the keys of all
     crypto users were listed (`sees_every_key`). The first of these that is not so is given as the reason.
     """
-    source = "inferred"
+    source = ClueSource.INFERRED
     candidates_note = ""
     if location.candidates:
         candidates_note = f" {some_hsms(location.candidates)} may lack it too."
@@ -278,7 +280,9 @@ def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFin
             finding,
             cause="different",
             effect="Results depend on the HSM that answers: what one encrypts or signs, another may reject.",
-            clues=(Clue("The HSMs hold different values", f'Its {differing_values} is "{INCONSISTENT}".', _CLI),),
+            clues=(
+                Clue("The HSMs hold different values", f'Its {differing_values} is "{INCONSISTENT}".', ClueSource.CLI),
+            ),
             caution="Do not delete the key or remove an HSM. Data may depend on either value.",
         )
     missing_users = {user.name for user in evidence.users or () if user.coverage not in (FULL, UNKNOWN)}
@@ -291,7 +295,7 @@ def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFin
     if key.coverage == UNKNOWN:
         return _base_finding(key, evidence, "was listed without its coverage", SyncSeverity.UNSEEN)
     if key.label == INCONSISTENT:
-        says = f"should be renamed: {_CLI} prints that word for labels that differ between HSMs"
+        says = f"should be renamed: {ClueSource.CLI} prints that word for labels that differ between HSMs"
         options = {"--crypto-user": key.owner}
         rename = Command("key rename", key.reference, Blank("NEW"), cluster=evidence.cluster_id, options=options)
         return replace(_base_finding(key, evidence, says, SyncSeverity.NOTE), repair=rename)
@@ -315,7 +319,13 @@ def _repairable_key_finding(key: ReportedKey, users: Sequence[str], evidence: Cl
         _base_finding(key, evidence, f"differs between HSMs in: {differences}", severity),
         cause=cause,
         effect="An operation with the key can succeed on one HSM and be refused on another.",
-        clues=(Clue("The HSMs disagree", f'"{INCONSISTENT}": {differences}. Counts cannot show on which HSM.', _CLI),),
+        clues=(
+            Clue(
+                "The HSMs disagree",
+                f'"{INCONSISTENT}": {differences}. Counts cannot show on which HSM.',
+                ClueSource.CLI,
+            ),
+        ),
     )
     repairs = []
     says = "On every HSM, if that is the intended value; it sets a hold first."

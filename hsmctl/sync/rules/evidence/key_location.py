@@ -31,6 +31,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     Certainty,
     Clue,
+    ClueSource,
     ClusterEvidence,
     KeyPast,
     format_minute,
@@ -319,7 +320,7 @@ class KeyLocator:
     def _count_clue(self, key_counts: CountGaps | None) -> Clue:
         """Say what the counts show. `key_counts` is None if their gaps cannot be those of the key."""
         counts = self._counts
-        source = "CloudWatch"
+        source = ClueSource.CLOUDWATCH
         if counts is None:
             says = "Not every HSM has a recent key count."
             last_counts = self._evidence.counts.get(KEY_METRIC, {})
@@ -347,7 +348,7 @@ class KeyLocator:
 
     def _log_clues(self, logged: LoggedKey, losing_ids: set[str]) -> Iterator[Clue]:
         """Say what the audit logs show about the key, or why they cannot. `losing_ids` are HSMs that lost it."""
-        source = "audit log"
+        source = ClueSource.AUDIT_LOG
         if logged.deleted:
             when = format_minute(min(logged.deleted.values()))
             says = f"{', '.join(sorted(logged.deleted))} logged its deletion at {when}. Other HSMs still have it."
@@ -377,7 +378,7 @@ def is_newer_than_gap(made_after: datetime | None, gap_since: datetime) -> bool:
 
 
 def _busy_count_clue(counts: CountGaps, *, is_about_key: bool) -> Clue:
-    source = "CloudWatch"
+    source = ClueSource.CLOUDWATCH
     gap_texts = [f"{pluralize(gap, 'key')} on {hsm_id}" for hsm_id, gap in sorted(counts.gaps.items()) if gap]
     if not gap_texts:
         return Clue("No count stays behind", "The key counts keep changing, and no HSM stays behind.", source)

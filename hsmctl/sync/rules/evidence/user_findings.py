@@ -21,6 +21,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     Certainty,
     Clue,
+    ClueSource,
     ClusterEvidence,
     EvidenceKind,
     EvidenceLevel,
@@ -69,7 +70,7 @@ def explains_user_counts(evidence: ClusterEvidence) -> bool:
 def missed_clue(change: MissedChange) -> Clue:
     """Describe a change that one HSM did not log while others did. It is only a hint: entries can get lost."""
     says = f"{change.hsm_id} did not log: {change.what}, {format_minute(change.at)} ({change.others} did)."
-    return Clue("An HSM missed a change", says, "audit log")
+    return Clue("An HSM missed a change", says, ClueSource.AUDIT_LOG)
 
 
 def _count_missing_users(evidence: ClusterEvidence) -> int:
@@ -138,7 +139,7 @@ def _listing_clue(user: HsmUser, evidence: ClusterEvidence) -> Clue:
         says += f", MFA {user.mfa}"
     if user.quorum:
         says += f", quorum {user.quorum}"
-    return Clue(f"{evidence.host or 'The client host'} lists the user", f"{says}.", "cloudhsm-cli")
+    return Clue(f"{evidence.host or 'The client host'} lists the user", f"{says}.", ClueSource.CLI)
 
 
 def _locate_problem(
@@ -159,7 +160,7 @@ def _locate_problem(
         if not hsms:
             return (), since, clues
         says = f"Free slots: {describe_counts(evidence.counts[USER_METRIC])}."
-        return hsms, since, (Clue("The HSMs have different numbers of users", says, "CloudWatch"), *clues)
+        return hsms, since, (Clue("The HSMs have different numbers of users", says, ClueSource.CLOUDWATCH), *clues)
     if {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
     locks = _lock_times(user, evidence.whole_logs)
@@ -169,7 +170,7 @@ def _locate_problem(
     if UserDefect.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
         hsms = tuple(sorted(locks))
     says = f"{some_hsms(sorted(locks))} logged {_LOGINS_UNTIL_LOCK} failed logins in a row."
-    return hsms, min(locks.values()), (Clue("Logins failed", says, "audit log"), *clues)
+    return hsms, min(locks.values()), (Clue("Logins failed", says, ClueSource.AUDIT_LOG), *clues)
 
 
 def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
