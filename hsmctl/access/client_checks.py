@@ -236,12 +236,7 @@ class ClientChecks(Service):
     def _collect_findings(
         self, cluster: Cluster, state: ClientState, connect_until: float | None
     ) -> tuple[ClientFinding, ...]:
-        """Return the findings about a host's configuration and, if it can be tested, its connection.
-
-        A host that serves only other clusters gets the single finding that says so. The connection is tested only if
-        there is a deadline for it, the host has cloudhsm-cli (the component `cli`), and the cluster has a certificate
-        and an ACTIVE HSM.
-        """
+        """Return the findings about a host's configuration and, if it can be tested, its connection."""
         if served := self.other_served_clusters(cluster, state):
             return (self._other_cluster_finding(cluster, state.host, served),)
         findings = self.configuration_findings(cluster, state)
@@ -261,10 +256,6 @@ class ClientChecks(Service):
         deadline: float,
     ) -> tuple[ClientFinding, ...]:
         """Add the result of the connection test, and before it the client certificates that the cluster rejects.
-
-        Certificates are not judged if the host has none and connects anyway. A component whose certificate already has
-        a finding gets no second one. If the test failed and the certificate of cloudhsm-cli is rejected, that rejection
-        becomes the stated cause and the fix of the failure.
 
         Args:
             connection: The finding of the connection test.
@@ -287,15 +278,7 @@ class ClientChecks(Service):
         return *findings, *rejections, connection
 
     def _certificate_findings(self, cluster: Cluster, state: ClientState, *, is_connected: bool) -> list[ClientFinding]:
-        """Return a finding for each component without a certificate that the cluster needs and accepts.
-
-        Without anchors there are no findings. If the policy is unknown, only a certificate's own faults, such as its
-        expiry, are reported.
-
-        A finding is an error if mTLS is enforced or the connection test failed, and otherwise a warning. A missing
-        certificate is not reported if mTLS is known not to be enforced; `is_enforced` is None if that could not be
-        read.
-        """
+        """Return a finding for each component without a certificate that the cluster needs and accepts."""
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
         if policy is None:  # no host connects, so only a certificate's own faults are known

@@ -109,10 +109,6 @@ class ClientSetups(Service):
     def plan_set_up(self, cluster: Cluster, host: str, ca: str = "", pair: CertificatePaths | None = None) -> Plan:
         """Plan what a host lacks to be a client: the CA first, as in AWS's guide, then the addresses.
 
-        The CA is written to each configured path that does not hold it yet. The addresses are written if a client
-        certificate is given, or if `client check` finds a fault that writing them repairs (`FIXED_BY_ADDRESSES`). If
-        nothing is needed, the plan has no steps, and the host's files need not be writable.
-
         Raises Conflict if the host serves another cluster, if addresses are needed and it uses a tunnel, or for the
         reasons of `plan_configure` and `plan_install_ca`.
         """
@@ -426,11 +422,6 @@ class ClientSetups(Service):
         """Build the plan for one host from its steps, adding a final check and the warnings.
 
         Mutual TLS must accept a host that `joins`, comes from another cluster, or gets the certificate of `pair`.
-
-        There are up to three warnings, the gravest first. The host may lose other clusters: those that it serves
-        instead of this one, and those whose entry a step takes over (`replaces`). New addresses end its use of a
-        tunnel. And applications must be restarted, unless the steps only install packages. With the first warning come
-        the commands that move the host to this cluster in the settings.
         """
         sets_addresses = any(map(writes_addresses, steps))
         addresses = _addresses_by_component(cluster, state) if sets_addresses else {}

@@ -341,12 +341,7 @@ def _generate_on_curve(
 
 
 def _templates(args: Mapping[str, Any]) -> tuple[Template, Template]:
-    """Return the templates of the public object, and of the private or secret one.
-
-    Both have the same id and label, unless the request has a `public_label`, and both need a login (CKA_PRIVATE). The
-    requested `attributes` are added last, so they override these defaults: those under `secret` for a secret key, or
-    else those under `public` and `private` for a pair.
-    """
+    """Return the templates of the public object, and of the private or secret one."""
     from pkcs11 import Attribute
 
     label = bytes_argument(args, "label")

@@ -73,12 +73,7 @@ class EnvironmentChecks:
         return [*self.findings(), access_finding(self.integration, inaccessible)]
 
     def needed_files(self) -> list[str]:
-        """Return the files that every worker process of the server reads when it loads the library.
-
-        That is the library's shared object (`module`) and, for a real CloudHSM cluster (`on_cloudhsm`), the
-        configuration file of the Client SDK component that the library uses, with the certificates and the TLS key that
-        it names.
-        """
+        """Return the files that every worker process of the server reads when it loads the library."""
         integration = self.integration
         files = [self.integration.module]
         for component in (

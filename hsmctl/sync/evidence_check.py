@@ -169,16 +169,6 @@ class EvidenceChecks(Service):
     ) -> CoverageReport:
         """Read these levels of evidence and judge them. No observation is stored.
 
-        CloudWatch's counts and the client host are read first. More is read only in three cases.
-
-        If some crypto users did not list their keys, and only CloudWatch's count shows that they have none
-        (`rests_on_count`), the audit logs are searched for a key that is newer than that count.
-
-        If an HSM seems not to respond, CloudWatch's health metric is read.
-
-        If the judgement finds problems, the audit logs and the ages of the keys are added, and the evidence is judged
-        again.
-
         When a key is on too few HSMs, the client can refuse a user's whole listing. `with_unavailable_keys` names such
         keys from the memory of earlier checks.
 

@@ -37,13 +37,7 @@ def result_cell(check: SyncCheck, known_problems: KnownProblems, now: datetime) 
 
 
 def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
-    """Return the banner's symbol, word and sentence for a check.
-
-    An error comes first, and a `coverage` result has its own headline. For a comparison of replicas, the sentence is
-    the first that applies: the first difference; keys that could not be read; replicas with different numbers of
-    objects that the check's users cannot see (`scope.uneven`); only one replica, so nothing to compare; or no
-    differences among the replicas read so far.
-    """
+    """Return the banner's symbol, word and sentence for a check."""
     mark = check_mark(check)
     judgement = check.judgement
     if check.error:

@@ -455,14 +455,7 @@ def _exit_code(document: ClientCheck) -> ExitCode:
 
 
 def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
-    """Yield the text of `client check`: the verdict, the findings with their fixes, and closing notes.
-
-    Without `-o wide`, good findings are hidden and equal ones of a host's components are merged. If `client fix` covers
-    several fixes, that one command replaces them; the wide form shows it in addition.
-
-    The notes name the hosts without a connection test and say where key operations are possible, except for hosts with
-    errors.
-    """
+    """Yield the text of `client check`: the verdict, the findings with their fixes, and closing notes."""
     yield _summary_line(document)
     rows = [row for row in document.findings if page.wide or row.level != FindingLevel.OK]
     columns: tuple[Column[ClientFindingRow], ...] = (

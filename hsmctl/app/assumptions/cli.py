@@ -114,11 +114,6 @@ class CliAssumptions:
         The mode is detected again, as it is when a host is used for the first time: in the mode AUTO, the console tries
         the interactive mode and falls back to single commands. `console.mode` then names the mode that has worked, and
         stays AUTO if neither has.
-
-        If the interactive mode works, the assumption holds. If only single commands work, it is wrong, or just a
-        warning if the host is configured for them. If neither works and single commands answered in an unexpected
-        format, it is wrong too, and later tests try single commands. If neither works for another reason, the error is
-        raised, and the assumption counts as not tested.
         """
         host = self._connection.console.serving_host(self._cluster_id)
         modes_by_host = {entry.name: entry.cli_mode for entry in self._connection.context.clients}

@@ -167,10 +167,6 @@ def needs_activation(cluster: Cluster) -> bool:
 def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     """Return the steps that are left. The last is the sync check, or the export of the CSR for an offline CA.
 
-    The full order is: test the CA, save the passwords, create the cluster and its first HSM, verify the hardware and
-    sign the CSR, set up the main host, initialize, activate, create the users, add the other HSMs, set up the other
-    hosts, and check that the HSMs are in sync.
-
     If the CA is offline and its certificate for the cluster (`signed`) is not given yet, the plan only creates the
     cluster and its first HSM, verifies the hardware and exports the CSR.
 
@@ -283,15 +279,7 @@ def _first_hsm_steps(cluster: Cluster, first_hsm: list[tuple[Step, Step]]) -> It
 def _initialization_steps(cluster: Cluster, target: UpTarget, *, cluster_changes: bool) -> Iterator[Step]:
     """Yield the steps from the first HSM to an ACTIVE cluster that the client host trusts.
 
-    Each is left out if the cluster or host is past it, so that a second `cluster up` continues where the first stopped:
-
-    1. Fetch the CSR, verify the hardware's certificates, and sign the CSR.
-
-    2. Set the client host up.
-
-    3. Call InitializeCluster (`submit_step`), after testing that the host reaches the HSM, and wait for INITIALIZED.
-
-    4. Activate the cluster, by setting the first admin's password.
+    Each is left out if the cluster or host is past it, so that a second `cluster up` continues where the first stopped.
 
     Args:
         cluster_changes: Whether earlier steps create, change or wait for the cluster or an HSM. The host is then set up

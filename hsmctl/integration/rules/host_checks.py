@@ -156,9 +156,6 @@ def connections_of(state: ServiceState) -> int:
 
     That is the number of running processes, or the number that the configuration allows if it is higher: one main
     process and the workers. `state.limits` has the server's settings by their names in lower case.
-
-    NGINX has `worker_processes` workers. Apache has `ServerLimit`, or else `MaxRequestWorkers` divided by
-    `ThreadsPerChild`, which is taken to be 25 for a threaded server if it is not set.
     """
     limits = state.limits
     threads_per_process = limits.get(

@@ -122,11 +122,6 @@ def _purpose(jwk: Mapping[str, Any]) -> Purpose | None:
 
     The purpose selects the PKCS#11 uses of the imported key: KEK wraps and unwraps, DATA encrypts and decrypts, and
     AGREE derives. A secret key is a KEK if its `alg` wraps keys, as A256KW does.
-
-    An RSA or EC key gets a purpose only if the JWK says that it is not for signatures: by `use`, by an `alg` such as
-    RSA-OAEP or ECDH-ES, or by any other operation than sign and verify. An EC key is then for key agreement. An RSA key
-    is a KEK if its operations only wrap and unwrap, and otherwise for data. The curve of an OKP key already decides its
-    use.
     """
     key_ops = jwk.get("key_ops")
     operations = set(

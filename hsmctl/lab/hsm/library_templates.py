@@ -131,12 +131,7 @@ def _check_attribute(call: TemplateUse, form: ClassAndKeyType, attribute: int, v
 
 
 def _check_type(call: TemplateUse, form: ClassAndKeyType, template: Template, *, fips: bool) -> None:
-    """Check type, size and curve, as far as the template shows them.
-
-    A type, size or curve that CloudHSM does not offer gives CKR_ATTRIBUTE_VALUE_INVALID; Ed25519 is offered only for
-    generation outside FIPS mode. Three cases give CKR_FUNCTION_FAILED instead: importing a private RSA key of a wrong
-    size and, in FIPS mode, a generic secret that is too short or generating a DES3 key.
-    """
+    """Check type, size and curve, as far as the template shows them."""
     length = len(template[Cka.VALUE]) if Cka.VALUE in template else number_of(template.get(Cka.VALUE_LEN))
     if form.key_type == RSA:
         bits = int.from_bytes(template.get(Cka.MODULUS, b"")).bit_length() or number_of(template.get(Cka.MODULUS_BITS))

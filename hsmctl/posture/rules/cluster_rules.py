@@ -188,12 +188,7 @@ def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Itera
 
 
 def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
-    """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough.
-
-    If keys were listed just now, `key_scope` says whose. That passes if it covers every key, or if every crypto user
-    that was left out is exempt from listing (`is_enough`); otherwise it is unknown. Without a listing, the finding is
-    unknown unless a recent sync check has made one, and then nothing is yielded.
-    """
+    """Yield whether the keys were compared, now or by a recent sync check. Equal counts are not enough."""
     evidence = report.evidence
     if scope := evidence.key_scope:
         says = f"{report.headline}. {report.not_checked}".rstrip(". ")

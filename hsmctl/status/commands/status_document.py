@@ -264,9 +264,6 @@ def _stopped_host_notes(statuses: Sequence[ClusterStatus]) -> Iterator[str]:
 def _unlisted_keys_note(statuses: Sequence[ClusterStatus]) -> str:
     """Return sentences about the keys that even `--all` only counted.
 
-    If a cluster's users are unknown, no client host was usable, and the cluster is named. If its listing may have
-    missed keys (`key_scope` is not `complete`), the crypto users are named that did not list theirs.
-
     A listing that was tried and failed is not mentioned, because it is a problem of its own. The exception is a user
     for whom the settings accept counting (`accepted`).
     """

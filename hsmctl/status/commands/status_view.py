@@ -139,13 +139,7 @@ def _problem_texts(shown: StatusShown, page: Page) -> Iterator[ProblemText]:
 
 
 def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[StatusFindingRow]]:
-    """Group the noteworthy findings of a cluster by cause; each group begins with its main finding.
-
-    A consequence goes with the finding that causes it, whose index in `cluster.findings` is its `part_of`. Findings
-    with the same error are one group, and so are missing metrics of one severity. Unless the output is wide, so are
-    keys that are missing on the same HSMs, with the same severity and the same `certainty` about those HSMs. Any other
-    finding is a group of its own.
-    """
+    """Group the noteworthy findings of a cluster by cause; each group begins with its main finding."""
     groups: dict[Hashable, list[StatusFindingRow]] = {}
     for finding in filter(_is_noteworthy, cluster.findings):
         main_finding = finding if finding.part_of is None else cluster.findings[finding.part_of]
@@ -171,12 +165,7 @@ def _is_missing_key(finding: StatusFindingRow) -> bool:
 
 
 def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemText:
-    """Describe findings that have one cause as one problem; the first is the main finding.
-
-    If they share an error, the headline lists everything that is unknown because of it. Otherwise further missing keys
-    are named in one note, and other findings are added as "Also, …". `part_of` is set on a finding that is a
-    consequence of another.
-    """
+    """Describe findings that have one cause as one problem; the first is the main finding."""
     first, *others = findings
     says = first.says + _times_note(first, page)
     notes = []

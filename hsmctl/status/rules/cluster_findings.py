@@ -27,12 +27,7 @@ _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state
 
 
 def judge_state(cluster: Cluster) -> Problem:
-    """Return the finding about the cluster's state. Each state has its own severity; this chooses the advice.
-
-    ACTIVE needs none. An INITIALIZED cluster must be activated, and a DEGRADED one is referred to AWS Support. In the
-    two states before INITIALIZED (`awaits_activation`), the setup should be continued. The severity UNKNOWN means that
-    hsmctl does not know the state. In any other state the advice is to wait.
-    """
+    """Return the finding about the cluster's state. Each state has its own severity; this chooses the advice."""
     state = cluster.state
     words = state.replace("_", " ")
     finding = Problem(

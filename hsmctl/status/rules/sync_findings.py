@@ -177,12 +177,7 @@ def _topic_of(finding: SyncFinding) -> StatusTopic:
 
 
 def _cause_of(finding: SyncFinding) -> Cause:
-    """Return the cause of a finding, as `status` names it.
-
-    A CONNECTION finding says that a source could not be used. If that is a client host, and not AWS's API
-    (`EvidenceLevel.CONTROL`), it is a refused login if it names a crypto user in `listed_by`, and otherwise a failure
-    to connect.
-    """
+    """Return the cause of a finding, as `status` names it."""
     if finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL:
         return Cause.LOGIN_REFUSED if finding.listed_by else Cause.NOT_CONNECTED
     if finding.severity is SyncSeverity.UNSEEN:
@@ -352,12 +347,7 @@ def _is_about_check(problem: OpenProblem) -> bool:
 
 
 def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
-    """Return whether another line of `status` already reports why a check could not see something.
-
-    That is so for an HSM that is unhealthy now, and for a failed connection through a client that has a problem. It is
-    so for "no client host was usable" if this run has found a problem on each of them (`follows_from_hosts`). And it is
-    so if this run's coverage report has the same finding.
-    """
+    """Return whether another line of `status` already reports why a check could not see something."""
     if unseen.kind is EvidenceKind.HSM:
         return facts.is_unhealthy(unseen.name)
     if unseen.kind is EvidenceKind.CONNECTION and unseen.name in clients_with_problems:
@@ -371,10 +361,6 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
 
 def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
-
-    A problem with details is yielded once for each identity and cause, so the two halves of a key pair are one. Keys
-    without details are summed up in one further problem, without those that were only being copied (`is_new`). Any
-    other problem without details is shown by its sentence.
 
     Addresses, key availability and probes are left to `client_findings.py`. Hosts that no longer belong to the cluster
     are skipped, and so is a user that is only locked, if the setting `retired_users` says that it is meant to be.
@@ -444,14 +430,7 @@ def _are_equal_after(facts: Facts, report: CoverageReport, seen_at: datetime) ->
 
 
 def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
-    """Convert an open problem for which only a sentence, and no evidence, was stored.
-
-    It is critical, with two exceptions. A key that was seen being copied (`is_new`) less than 15 minutes ago is
-    pending. A problem is unknown if the check that found it did not finish, or if its `standing` is no longer CURRENT:
-    nothing has confirmed it for a day, or its HSM or key has gone.
-
-    A problem with a client's set-up also names that client, and suggests checking it instead of a sync check.
-    """
+    """Convert an open problem for which only a sentence, and no evidence, was stored."""
     cluster_id = facts.cluster.cluster_id
     stored = open_problem.finding
     seen_at = open_problem.found_in.at

@@ -241,22 +241,7 @@ class ClientRow(NamedTuple):
 
     @property
     def fix(self) -> Fix:
-        """Return the next step, from the first of these cases that applies; a command if hsmctl has one.
-
-        1. The host could not be read: the error's hint.
-
-        2. It is assigned to a cluster but configured for none: `client add`.
-
-        3. `status` suggests a step: that step, unless it is `client check`, whose result this row already shows.
-
-        4. A finding has a topic that `client fix` corrects, worst first: `client fix`. But an unusable configuration
-        file whose advice is a sentence, such as to edit it by hand, keeps that sentence. A finding that the host is
-        configured for another cluster (`OTHER_CLUSTER`) is skipped here.
-
-        5. A connection test has failed, or the network path has a problem: `net explain`.
-
-        6. Any finding is left: the advice of the worst, or the step for the unhealthy HSM that causes it.
-        """
+        """Return the next step; a command if hsmctl has one."""
         if self.error:
             return Fix(says=self.error.hint)
         if self.reading and not self.reading.is_set_up and self.given:

@@ -71,12 +71,7 @@ class ClientSummary(NamedTuple):
 
 
 def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> list[ClientSummary]:
-    """Return the clients whose path was analysed or that have a problem, worst first.
-
-    `reach` is the analysis of the network, and None if that failed or was not made. A client without a problem, or
-    whose problem cuts it off from HSMs, shows how many HSMs it can or cannot reach. Any other problem is shown in its
-    own words. A failed connection test is shown only for a client without a problem.
-    """
+    """Return the clients whose path was analysed or that have a problem, worst first."""
     if status is None or status.facts is None:
         return []
     facts = status.facts

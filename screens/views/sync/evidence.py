@@ -21,14 +21,7 @@ _SOURCES = {"": "", ClueSource.INFERRED: ClueSource.INFERRED, ClueSource.AUDIT_L
 
 
 def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
-    """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays.
-
-    The first layout that fits is used: the facts and the whole chain, the chain alone, the chain with titles only, or
-    just its last clue.
-
-    A finding without clues gets a single one from its own sentence. Its source is CloudWatch if the finding is from
-    AWS's API (`EvidenceLevel.CONTROL`), and cloudhsm-cli if it is from a client host.
-    """
+    """Return a finding's facts, evidence and conclusion. With less room, more is left out; the conclusion stays."""
     source = ClueSource.CLOUDWATCH if finding.source is EvidenceLevel.CONTROL else ClueSource.CLI
     sentence = finding.says[:1].upper() + finding.says[1:]
     clues = finding.clues or (Clue(f"{finding.kind.capitalize()} {finding.name}", sentence, source),)

@@ -80,10 +80,6 @@ def _count_missing_users(evidence: ClusterEvidence) -> int:
 def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[MissedChange]) -> SyncFinding:
     """Return the finding for one user with `troubles`.
 
-    If the only trouble is an incomplete listing (UNKNOWN), nothing is known to be wrong. The finding then has the
-    severity UNSEEN ("could not be checked") and no repair. Any other trouble makes it DRIFT ("something is wrong"),
-    with repair steps. The HSMs that it names are inferred, so they are at best PROBABLE.
-
     Args:
         changes: The changes of this user that some HSMs logged and one did not.
     """
