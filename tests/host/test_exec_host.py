@@ -14,6 +14,7 @@ import pytest
 
 from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
+from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.rules.probe import ConnectionFailure, ProbeAnswer
 
@@ -62,6 +63,12 @@ def test_a_declared_command_ends_when_its_connection_closes(shell: str, tmp_path
             output = pipe.open()
         with output:
             assert output.read() == ""  # which waits for the end of the command
+
+
+def test_a_shell_that_comes_too_late_advises_more_time_once() -> None:
+    with pytest.raises(Unreachable, match="no shell on pod") as raised:
+        HostConnections({}, commands={"pod": ("sh", "-c", "exec sleep 1000")}).connect("pod", soon(0.1))
+    assert raised.value.hint.count("--timeout") == 1
 
 
 def test_a_command_without_a_shell_says_why() -> None:

@@ -63,3 +63,12 @@ def test_another_fault_of_the_host_stays_a_problem_of_its_own(tmp_path):
     status = world.output_of("status", "--all")
     assert "the client certificate of app1 (CN=app) expired on" in status
     assert "none of the configured addresses is an HSM of the cluster" in status
+
+
+def test_a_stored_fault_of_the_host_tells_its_age_once(tmp_path):
+    world = MtlsWorld(tmp_path, VALID_CA, VALID_CA.below("app", NOW, ca=False))
+    world.clients.hosts = {"app1": ("10.9.9.9",)}
+    world.output_of("client", "check")
+    status = world.output_of("status", "-o", "wide")
+    assert "(unresolved, last seen" in status
+    assert "ago) (seen" not in status

@@ -55,6 +55,10 @@ def test_a_cluster_below_its_size_can_grow_or_state_it(shaped, hsms, settings, a
     assert next_commands(world) == [f"hsm add {CLUSTER}{addition} --update-clients", f"config set {intent}"]
 
 
+def test_stating_the_size_is_offered_with_one_or(shaped):
+    assert "Or state that this size is intended" in shaped(hsms_by_zone=(1, 0, 0)).run("status").out
+
+
 def test_scripts_are_never_told_to_lower_the_size(shaped):
     (cluster,) = shaped(has_one_subnet=True).run("status", "-o", "json").document["data"]["clusters"]
     assert cluster["findings"][0]["way_out"] is None
