@@ -1,7 +1,7 @@
 """Searches the manual for the sections that contain all of some words.
 
 `hsmctl help WORDS` calls `search_manual` if the words name neither a page nor a command. The search ignores case and
-code blocks, and a word also matches longer words that begin with it.
+code blocks.
 """
 
 from __future__ import annotations
@@ -15,6 +15,19 @@ from hsmctl.base.manual_pages import DEVELOPER_PAGES, manual_text, page_names
 _MOST_MATCHES = 8
 _NOT_SEARCHED = ("commands", *DEVELOPER_PAGES)
 """Pages to skip: `commands` has only names, and the others are not for operators."""
+_SYNONYMS = (
+    ("laptop", "workstation", "desktop", "your own machine"),
+    ("ci", "ci/cd", "pipeline", "unattended", "non-interactive", "automation"),
+    ("mfa", "2fa", "two-factor"),
+    ("kubernetes", "k8s"),
+    ("pkcs#11", "pkcs11"),
+    ("direct connect", "directconnect", "dx"),
+    ("transit gateway", "tgw"),
+    ("quorum", "m-of-n", "mofn"),
+    ("mutual tls", "mtls"),
+)
+_ABBREVIATION = 2
+"""A word of up to this length matches no longer word: CI is not the beginning of CIDR."""
 _HEADING = re.compile(r"^#{1,3} (.+)\n", re.MULTILINE)
 _CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
@@ -33,7 +46,7 @@ class ManualMatch:
 
 def search_manual(words: Sequence[str]) -> tuple[ManualMatch, ...]:
     """Return the best sections: first those with the words in their heading, then those that use them most."""
-    patterns = [re.compile(rf"(?<![^\W_]){re.escape(word)}", re.IGNORECASE) for word in " ".join(words).split()]
+    patterns = [_word_pattern(word) for word in " ".join(words).split()]
     ranks: dict[ManualMatch, tuple[int, int]] = {}
     for page, heading, text in _sections():
         counts = [len(pattern.findall(f"{heading}\n{text}")) for pattern in patterns]
@@ -42,6 +55,20 @@ def search_manual(words: Sequence[str]) -> tuple[ManualMatch, ...]:
             match = ManualMatch(page=page, heading=heading, says=_sentence_with(patterns[0], text))
             ranks[match] = words_in_heading, min(counts)
     return tuple(sorted(ranks, key=ranks.__getitem__, reverse=True)[:_MOST_MATCHES])
+
+
+def is_in_a_heading(word: str) -> bool:
+    """Return whether the manual has a section about this word."""
+    pattern = _word_pattern(word)
+    return any(pattern.search(match.heading) for match in search_manual([word]))
+
+
+def _word_pattern(word: str) -> re.Pattern[str]:
+    """Return a pattern for the word, its singular, its synonyms, and longer words that begin with one of them."""
+    singular = re.sub(r"(?<=\w\w[^\Ws])s$", "", word.lower())
+    forms = next((synonyms for synonyms in _SYNONYMS if {word.lower(), singular} & {*synonyms}), (singular,))
+    alternatives = [re.escape(form) + (r"s?(?![^\W_])" if len(form) <= _ABBREVIATION else "") for form in forms]
+    return re.compile(rf"(?<![^\W_])(?:{'|'.join(alternatives)})", re.IGNORECASE)
 
 
 def _sections() -> Iterator[tuple[str, str, str]]:

@@ -24,7 +24,7 @@ _NOUNS = _by_guess(
         "key": "crypto, keypair, secret, object",
         "key cert": "cert, certificate",
         "kms store": "keystore, store",
-        "lab": "emulator, simulator, softhsm, sandbox",
+        "lab": "emulator, simulator, sandbox",
         "net": "network, connectivity, connection, conn, reachability",
         "operation": "op, job",
         "posture": "compliance, security",
@@ -32,7 +32,7 @@ _NOUNS = _by_guess(
         "sync": "synchronization, replication, consistency",
         "sync hold": "hold",
         "timeline": "event, log",
-        "token": "slot",
+        "token": "slot, softhsm, softhsm2, pkcs11, pkcs#11, p11, smartcard",
         "ui": "tui, gui, dashboard, console",
     }
 )
@@ -78,9 +78,12 @@ _PHRASES = _by_guess(
         "kms key create": "kms create key",
         "kms key list": "kms list keys",
         "kms store create": "kms create custom",
+        "lab up": "demo",
         "net explain": "net, net connectivity, net reachability, net vpc, net check, net status, net diagnose, "
         "net debug, net trace, net path, net analyze, net doctor, net verify, net show, net troubleshoot, "
-        "cluster net, client net, hsm net, traceroute",
+        "cluster net, client net, hsm net, traceroute, vpc, route, routes, firewall, security group, acl, nacl",
+        "net links": "peering, vpn, dx, directconnect, direct connect, tgw, transit gateway, links, vpc peering, "
+        "net peering, net vpn, net dx, net tgw",
         "net probe": "ping, probe, connect, net test, net ping, hsm ping, cluster ping, client ping, connect test, "
         "s client",
         "posture check": "audit, cluster audit, posture",
@@ -113,6 +116,13 @@ _VERBS = _by_guess(
     }
 )
 """For a verb of the other tools, the verbs of hsmctl to try, in order."""
+_NO_SUCH_JOB = _by_guess(
+    {
+        "AWS takes no backup on request, only daily and when an HSM is added or removed": "backup create, backup add, "
+        "backup new, backup take, backup make, backup now, backup start, backup run",
+    }
+)
+"""Why no tool has a command for these words."""
 _READING_VERBS = ("get", "describe", "show", "list", "check")
 
 
@@ -121,8 +131,7 @@ def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
 
     Hyphens count as spaces, and noun and verb may come in either order. In `cluster add-hsm`, the later noun counts.
     """
-    text = " ".join(takewhile(lambda word: not word.startswith("-"), arguments))
-    words = [word for word in text.lower().replace("-", " ").replace("_", " ").split() if word not in _TOOL_NAMES]
+    words = _command_words(arguments)
     if not words:
         return None
     if words[0] == "cluster" and (command := _two_word_command(root, words[1:])):
@@ -137,6 +146,17 @@ def meant_command(root: click.Group, arguments: Sequence[str]) -> str | None:
     if len(words) > 1:
         return f"{noun} --help" if noun != words[0] else None
     return _command_of(root, [noun, "list"])
+
+
+def why_impossible(root: click.Group, arguments: Sequence[str]) -> str | None:
+    """Return why CloudHSM cannot do what words such as `create-backup` ask for; None if that is not known."""
+    words = [_noun_of(root, word) for word in _command_words(arguments)[:2]]
+    return _NO_SUCH_JOB.get(" ".join(words)) or _NO_SUCH_JOB.get(" ".join(reversed(words)))
+
+
+def _command_words(arguments: Sequence[str]) -> list[str]:
+    text = " ".join(takewhile(lambda word: not word.startswith("-"), arguments))
+    return [word for word in text.lower().replace("-", " ").replace("_", " ").split() if word not in _TOOL_NAMES]
 
 
 def _two_word_command(root: click.Group, words: Sequence[str]) -> str | None:

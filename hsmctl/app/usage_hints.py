@@ -12,8 +12,9 @@ from itertools import dropwhile, pairwise
 import click
 from click.exceptions import NoSuchCommand, NoSuchOption
 
+from hsmctl.app.manual_search import is_in_a_heading
 from hsmctl.app.option_synonyms import meanings_of
-from hsmctl.app.other_tools import meant_command
+from hsmctl.app.other_tools import meant_command, why_impossible
 from hsmctl.base.command import Command
 from hsmctl.cli.parameters import current_names
 
@@ -68,10 +69,17 @@ def _command_hint(root: click.Group, context: click.Context, word: str, argument
     nouns = context.command_path.split()[1:]
     group = context.command
     spelling = _right_spelling(word, group.list_commands(context)) if isinstance(group, click.Group) else None
-    command = meant_command(root, [*nouns, *dropwhile(lambda typed: typed != word, arguments)])
+    words = [*nouns, *dropwhile(lambda typed: typed != word, arguments)]
+    if reason := why_impossible(root, words):
+        return reason
+    command = meant_command(root, words)
     if command and not (nouns and spelling):
         return f"did you mean hsmctl {command}?"
-    return f"did you mean {spelling}?" if spelling else None
+    if spelling:
+        return f"did you mean {spelling}?"
+    if words == [word] and is_in_a_heading(word):
+        return "the manual covers this: " + Command("help", word, cluster=None)
+    return None
 
 
 def _whole_option(name: str, arguments: Sequence[str]) -> str:

@@ -25,6 +25,7 @@ from click.core import ParameterSource
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.alarm import stop_after
 from hsmctl.base.command import PROGRAM_FOLLOWS, Command, OptionValue
+from hsmctl.base.errors import NotFound
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.progress import record_activity
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit
@@ -408,9 +409,21 @@ def _resolve_cluster_names(session: Session, parameters: Sequence[click.Paramete
     """Replace cluster names in a command's arguments with ids, unless it reads a snapshot instead of AWS."""
     for name in (parameter.name for parameter in parameters if parameter.type is CLUSTER_NAME):
         if name and kwargs[name] is not None and not kwargs.get("from_snapshot"):
-            kwargs[name] = session.cluster_id(kwargs[name])
+            kwargs[name] = _find_cluster_id(session, parameters, kwargs[name])
             if name == "cluster":
                 session.out.cluster = kwargs[name]
+
+
+def _find_cluster_id(session: Session, parameters: Sequence[click.Parameter], text: str) -> str:
+    """Return a cluster's id. If no cluster has the name, a number such as that of `cluster scale 4` gets a hint."""
+    try:
+        return session.cluster_id(text)
+    except NotFound as error:
+        for parameter in parameters:
+            if text.isdecimal() and parameter.name in ("total", "count") and not was_typed(parameter.name):
+                hint = f"did you mean {parameter.opts[0]} {text}?"
+                raise NotFound(f"{text} is not the name of a cluster", error.why, hint) from error
+        raise
 
 
 def was_typed(name: str) -> bool:

@@ -55,6 +55,23 @@ def test_help_searches_the_manual_and_lists_headings_first():
     assert "MFA" in best["heading"]
 
 
+@pytest.mark.parametrize(
+    ("words", "section"),
+    [
+        ("laptop", "keys: Set up"),
+        ("workstations", "keys: Set up"),
+        ("passwords CI", "security: Passwords and unattended use"),
+        ("k8s docker", "client-hosts: Kubernetes and Docker"),
+    ],
+)
+def test_help_finds_a_section_by_other_words(words, section):
+    assert hsmctl(World(), "help", *words.split()).out.splitlines()[0] == section
+
+
+def test_help_does_not_take_two_letters_for_the_beginning_of_a_word():
+    assert hsmctl(World(), "help", "qu").code == ExitCode.USAGE
+
+
 @pytest.mark.parametrize("path", VERBS)
 def test_a_command_about_a_cluster_takes_both_options(path):
     verb = VERBS[path]

@@ -67,10 +67,23 @@ client diagnose => hsmctl client check?
 client check --instance-id a => give HOSTS without
 cluster activate --password-stdin => --sink?
 net explain --from app1 => --client?
+cluster scale 32 => --to 32?
+hsm add 2 => --count 2?
+softhsm => hsmctl token list?
+pkcs11 => hsmctl token list?
+peering => hsmctl net links?
+net vpn => hsmctl net links?
+direct-connect => hsmctl net links?
+firewall => hsmctl net explain?
+backup create => AWS takes no backup on request
+create-snapshot orders => AWS takes no backup on request
+terraform => hsmctl help terraform
+k8s => hsmctl help k8s
 """
 UNKNOWN = (
     *("user lock ann", "key undelete a", "cluster deactivate", "key delete a --new", "hsm remove a --allow-all"),
     *("posture check --role a", "net explain --sort a", "hsm add --class a", "hsm restart a", "delete logs", "net x"),
+    *("xylophone", "survives", "key terraform"),
 )
 
 
@@ -86,6 +99,11 @@ def test_a_guess_leads_to_what_was_meant(line, hint):
 @pytest.mark.parametrize("line", UNKNOWN)
 def test_a_word_that_only_looks_similar_leads_to_the_help(line):
     assert hint_for(line).endswith(" --help")
+
+
+@pytest.mark.parametrize("line", ["cluster scale nowhere", "cluster scale 32 --to 4", "cluster show 32"])
+def test_an_unknown_cluster_that_is_no_count_leads_to_the_list(line):
+    assert "hsmctl cluster list" in hint_for(line)
 
 
 @pytest.mark.parametrize("commands", SYNONYMS)
