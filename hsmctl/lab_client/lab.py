@@ -81,10 +81,6 @@ class LabRunner(Service):
         An empty lab has subnets and a client host, but no cluster. A lab that has only clusters of other names is
         started, and they stay as they are.
 
-        Otherwise plans are made and run until the cluster is complete. Seed keys are normally created just before the
-        second HSM, which gets them as a clone; a cluster with one HSM gets them at the end. Finally, every HSM's
-        process must be running, and the client host is configured for the cluster (`equip`).
-
         Raises Conflict if a lab with other options exists, its cluster is in a final state, or a fault keeps an HSM
         from becoming ACTIVE. Raises Unreachable if the process of an HSM is not running.
         """
@@ -170,8 +166,6 @@ class LabRunner(Service):
     ) -> Iterator[str]:
         """Run the steps that the cluster still needs or, if none is possible now, wait a moment.
 
-        A cluster that is `migrating` to another HSM type, or back, is only waited for.
-
         Args:
             cluster: The lab's cluster; None if it does not exist yet.
         """
@@ -223,14 +217,12 @@ class LabRunner(Service):
     def _seed(self, cluster: Cluster, count: int) -> Iterator[str]:
         """Create the missing seed keys."""
         if count and (created_count := self._program.seed(cluster.hsms[0].hsm_id, count)):
-            yield f"created {created_count} sample keys"
+            yield f"created {created_count} sample keys (a key pair counts as two)"
 
     def _apply_plan(self, connection: Connection, plan: Plan, options: LabOptions) -> Iterator[str]:
         """Run a plan and yield its progress lines, without repeating one. The lab's daemon does the activation.
 
-        A playbook maps each action of a plan to the function that runs it; that for activation is replaced here. The
-        seed keys are created just before the second HSM. While a step is slow, the processes and faults are checked
-        every few seconds, so that a hopeless wait ends with an error.
+        While a step is slow, the processes and faults are checked, so that a hopeless wait ends with an error.
         """
         # Each round makes a new plan from the current state, so interrupted operations are not resumed.
         for operation in connection.operations.open_on(plan):

@@ -211,7 +211,13 @@ class Passwords(Service):
 
     def operations_that_set(self, place: str) -> list[Operation]:
         """Return the operations in the journal that have changed something with the password in a place."""
-        return [operation for operation in self.connection.operations.all() if _has_set(operation, place, self.home)]
+        operations = self.connection.operations.all()
+        lab_secrets = (self.connection.settings.lab_home / "secrets").resolve()
+        if any(Path(file).parent == lab_secrets for file in place_uses(place).files):
+            # The journal outlasts `lab reset`. The next lab has another account, and new passwords under the old names.
+            account = self.account.caller().account
+            operations = tuple(operation for operation in operations if operation.plan.account == account)
+        return [operation for operation in operations if _has_set(operation, place, self.home)]
 
     def _read_for_login(self, storage: PasswordStorage, user: str, cluster: Cluster | str | None) -> Secret | None:
         """Read a password. If the settings name its file through a link, a team knows its refusal by that name."""

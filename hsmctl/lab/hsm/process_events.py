@@ -60,7 +60,7 @@ class ProcessEvents:
     def report_seeded(self, place: HsmPlace, user: str, keys: Iterable[tuple[str, ...]]) -> int:
         """Log and replicate the lab's initial keys, which are written without the HSM's process.
 
-        Returns the number of keys.
+        Returns the number of keys. A pair counts as two, as it does in a check.
 
         Args:
             keys: The object file names of each key or key pair.
@@ -70,15 +70,11 @@ class ProcessEvents:
             self.audit.log_seed_key(place, names)
             change = ObjectChange(hsm_id=place.hsm_id, kind=ObjectChangeKind.CREATED, user=user, names=names)
             self.replicator.submit(change, lambda _: None)
-            count += 1
+            count += len(names)
         return count
 
     def _fill_token(self, hsm_id: str, user: str) -> None:
-        """Copy a user's existing keys to the HSM `hsm_id`, on which that user has just been created.
-
-        The first other HSM that has objects of the user is the source. All its files are submitted as if it had just
-        created them, and replication takes them to the HSMs of its cluster.
-        """
+        """Copy a user's existing keys to the HSM `hsm_id`, on which that user has just been created."""
         for sibling in self.siblings(hsm_id):
             token = self.folder(sibling).tokens / user
             names = tuple(object_files(token)) if token.exists() else ()
