@@ -30,7 +30,7 @@ from hsmctl.lab.faults.fault import KINDS, ActiveFaults, Fault
 from hsmctl.lab.folder import LabFolder, NodeFolder
 from hsmctl.lab.folder_owner import end_owner, exclusive_lock, wait_free
 from hsmctl.lab.hsm_processes import ProcessState
-from hsmctl.lab.network.address_plan import Topology
+from hsmctl.lab.network.address_plan import ALL_LINKS, Topology
 from hsmctl.lab.slow_profile import SlowProfile
 from hsmctl.lab.supervisor_client import SupervisorClient, find_supervisor
 
@@ -55,9 +55,9 @@ def start(lab: LabFolder, options: Options) -> Mapping[str, Any]:
     """
     options.check()
     check_machine()
-    # The demo runs without sshd too. Then only the paths of its client hosts can be analysed.
-    # Other networks and further client hosts need sshd; `history` marks the demo.
-    if options.network != Topology.SAME_VPC or (options.clients > 1 and not options.history):
+    # Without sshd, this machine stands in for a first host in the HSMs' VPC. The other hosts of the demo (`history`)
+    # and of a lab with all links are still useful then, because their paths can be analysed.
+    if options.network not in (Topology.SAME_VPC, ALL_LINKS) or (options.clients > 1 and not options.history):
         sshd.check_usable()
     lab.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with exclusive_lock(lab.start_lock):
@@ -97,9 +97,6 @@ def check_machine() -> None:
 
 def status(lab: LabFolder) -> Mapping[str, Any]:
     """Return the state of the lab, from its supervisor or, if that is not running, from its folder.
-
-    The lab is `healthy` if its supervisor runs, was started by this version of hsmctl, and has no dead or unresponsive
-    HSM or client host. `seconds_behind` is how far the clock of a new demo lab is set back.
 
     Changes nothing. Raises Conflict if the lab is stored in a newer format.
     """

@@ -19,6 +19,12 @@ def test_the_keys_are_checked_through_the_local_client(monkeypatch, account):
         hsmctl("lab context rehearsal", says='name = "local"')
 
 
+def test_all_links_are_analysed_without_a_login(monkeypatch):
+    monkeypatch.setenv("LOGNAME", "no-such-account")
+    with own_lab("--network all --hsms 1 --seed-keys 0"):
+        hsmctl("net links", says="4 links up")
+
+
 def test_further_hosts_are_refused_with_the_cause(monkeypatch):
     monkeypatch.setenv("LOGNAME", "no-such-account")
     with own_folder():
