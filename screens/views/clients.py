@@ -212,6 +212,7 @@ class ClientsScreen(BaseScreen):
         # Problems first. All marks from PENDING on rank alike, so a row stays in place when its check passes.
         rows = sorted(self._rows(), key=lambda row: min(rank(row.mark), rank(Mark.PENDING)))
         self.hosts.show(rows)
+        self.hosts.point_out_new_rows()
         note = ""
         if self._readings.awaited:
             note = "checking…"
@@ -298,11 +299,7 @@ class ClientsScreen(BaseScreen):
         return row.name
 
     def _rows(self) -> Iterator[ClientRow]:
-        """Yield a row for each client in the settings, with its check result, probes and problems.
-
-        `problems` come from the status of the host's clusters, worst first. `path_problems` are those about this host's
-        network path. `known` has all of them, and whether some status is too old for anything to count as healthy.
-        """
+        """Yield a row for each client in the settings, with its check result, probes and problems."""
         connection = self.session.connection
         for entry in connection.context.clients:
             assigned_clusters = clusters_assigned_to(connection, self.fleet.clusters or (), entry.name)

@@ -186,6 +186,9 @@ def natural_key(text: str) -> tuple[Any, ...]:
 
 
 _MARKED: Span = ("•", TextRole.ACCENT)
+_NEW: Span = ("+", TextRole.STRONG)
+NEW_SECONDS = 8.0
+"""How long a row is shown as new."""
 
 
 class TableView(ScrollView, Generic[Item]):
@@ -207,6 +210,7 @@ class TableView(ScrollView, Generic[Item]):
         self.rows: TableRows[Item] = TableRows(tuple(columns))
         self.marked: frozenset[Hashable] = frozenset()
         """Identities of the marked items."""
+        self._new_identities: frozenset[Hashable] = frozenset()
         self.hidden: frozenset[str] = frozenset()
         """Names of the hidden columns."""
         self.is_selection_gone = False
@@ -381,12 +385,17 @@ class TableView(ScrollView, Generic[Item]):
             cells = (
                 fit_spans(column.spans(item), width, right=column.align_right) for column, width in self._layout.columns
             )
-            is_marked = bool(self.marked) and self._identity(item) in self.marked
-            lead = _MARKED if is_marked else SPACE
             style_class = "table--cursor" if at_cursor else ""
-            strip = self._strip(cells, style_class, lead)
+            strip = self._strip(cells, style_class, self._lead(item))
             self._strips[row, at_cursor] = strip
         return strip
+
+    def _lead(self, item: Item) -> Span:
+        if self.marked and self._identity(item) in self.marked:
+            return _MARKED
+        if self._new_identities and self._identity(item) in self._new_identities:
+            return _NEW
+        return SPACE
 
     def _strip(self, cells: Iterable[Iterable[Span]], over: str = "", first: Span = SPACE) -> Strip:
         """Join cells to a line as wide as the table; `first` is the mark before them.
@@ -473,6 +482,7 @@ class Table(TableView[Item], can_focus=True):
         self.lists_targets = False
         """Whether its items can be deleted. Then no other takes the selection, even after the table was empty."""
         self._gone_identity: Hashable = None
+        self._listed_identities: frozenset[Hashable] | None = None
         self._expects_other_items = False
         self._awaited: Callable[[], Hashable] | None = None
         """Returns the identity of the item to select as soon as it is listed."""
@@ -535,6 +545,19 @@ class Table(TableView[Item], can_focus=True):
         self._place_cursor(selected, user_requested=self._expects_other_items)
         self._expects_other_items = False
         self._select_awaited()
+
+    def point_out_new_rows(self) -> None:
+        """Briefly show a sign at the rows that have come since the last call. Call it only with a complete list."""
+        earlier = self._listed_identities
+        self._listed_identities = frozenset(map(self._identity, self.rows.items))
+        if earlier is not None and (added := self._listed_identities - earlier):
+            self._show_as_new(self._new_identities | added)
+            self.set_timer(NEW_SECONDS, lambda: self._show_as_new(self._new_identities - added))
+
+    def _show_as_new(self, identities: frozenset[Hashable]) -> None:
+        self._new_identities = identities
+        self._strips.clear()
+        self.refresh()
 
     async def prepare(self) -> None:
         """Sort the items and prepare their text for filters, on a thread."""
@@ -606,11 +629,7 @@ class Table(TableView[Item], can_focus=True):
         self._select_awaited()
 
     def clear(self) -> None:
-        """Remove all rows; the selected one is selected again when it returns.
-
-        That request is not made if another item is already awaited. Nor is it needed with `lists_targets`, where the
-        table remembers the missing item anyway.
-        """
+        """Remove all rows; the selected one is selected again when it returns."""
         selected = self.current_identity
         self.show(())
         if self._awaited is None and not self.lists_targets:
@@ -727,12 +746,6 @@ class Table(TableView[Item], can_focus=True):
 
     def _place_cursor(self, selected: Hashable, *, user_requested: bool) -> None:
         """Put the cursor back on the item with the identity `selected`, after the rows have changed.
-
-        If that item is missing, the cursor keeps its row number and nothing is selected (`is_selection_gone`). There
-        are two exceptions, in which the row at the cursor counts as selected: the user caused the change, or the table
-        is empty and its items cannot be deleted (`lists_targets`).
-
-        The table scrolls to the cursor, except after a refresh of a `shows_newest` table that is scrolled to the top.
 
         Args:
             user_requested: Whether the user caused the change, for example by filtering or sorting.

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.evidence import Outcome
+from hsmctl.base.marks import Tone
 from hsmctl.sync.rules.request import SyncRequest
 
 if TYPE_CHECKING:
@@ -53,6 +54,8 @@ class SyncCheck:
     """The stored recent checks of the same cluster or tokens, including this one, oldest first."""
     at: datetime | None = None
     """When the last complete reading ended."""
+    began: datetime | None = None
+    """When the check of `coverage` began. It may lack whatever has happened since."""
     hsm_ids: frozenset[str] | None = None
     """The HSMs that the results cover; None until a check of a cluster has run to its end."""
     waiting_for: frozenset[str] = frozenset()
@@ -95,13 +98,18 @@ class SyncCheck:
         return self.options is not None and self.options.via in ("control", "host")
 
     @property
-    def login_refused(self) -> bool:
-        """Return whether a login was refused. Nothing then retries by itself: five wrong PINs lock a user.
+    def has_missed_keys(self) -> bool:
+        """Whether a check that did not pass has left out keys or HSMs. Its verdict may be about a user instead."""
+        if self.coverage is None or self.coverage.verdict.mark.tone is Tone.GOOD:
+            return False
+        evidence = self.coverage.evidence
+        if scope := evidence.key_scope:
+            return not (scope.is_enough and evidence.reaches_all)
+        return not evidence.are_counts_enough
 
-        `PinRefused` means that an HSM or token rejected the PIN. It can be in the logins of `coverage`, or in
-        `not_read`. A replica's reading can be refused too. If the whole check failed, every `Denied` counts, of which
-        `PinRefused` is one kind.
-        """
+    @property
+    def login_refused(self) -> bool:
+        """Return whether a login was refused. Nothing then retries by itself: five wrong PINs lock a user."""
         readings = self.report.readings if self.report else ()
         login_errors = self.coverage.evidence.failed_logins.values() if self.coverage else ()
         return (

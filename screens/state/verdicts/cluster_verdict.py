@@ -62,19 +62,11 @@ class VerdictText(NamedTuple):
 
 
 STOPPED = VerdictText(Mark.UNREADABLE, "stopped", "The lab is not running")
-_OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "The status is not current. Press r to read it again.")
+_OUTDATED = VerdictText(Mark.UNPROVEN, "outdated", "This is not current. Press r to read it again.")
 
 
 def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
-    """Return the verdict; it is healthy only when every source has answered and the keys were checked.
-
-    The first case that applies decides: the lab is stopped; anyone could still set the first admin's password
-    (`takeover_warning`); the cluster is not activated; AWS could not be read; there are problems; the cluster has no
-    HSM; all is well. If only the status could not be read again (`status_error`), known problems are still shown.
-
-    The remaining cases say why a pass is not certain: the status is old, reads are running, or the keys were checked
-    only earlier or never.
-    """
+    """Return the verdict; it is healthy only when every source has answered and the keys were checked."""
     problems = causes_of(cluster, fleet)
     mark = cluster_mark(cluster, fleet)
     if fleet.error is LAB_STOPPED:
@@ -133,11 +125,7 @@ def verdict_of(subject: Subject, known: KnownProblems, seen: tuple[Mark, str, st
 
 
 def problem_word(worst: Problem) -> str:
-    """Return the banner's word, such as `critical`, for a cluster whose worst problem is this one.
-
-    A critical problem of key sync or the network has a word of its own. A problem that is in progress (PENDING) is
-    "repairing" if it has a repair with a title, and else "changing".
-    """
+    """Return the banner's word, such as `critical`, for a cluster whose worst problem is this one."""
     if worst.severity is StatusSeverity.CRITICAL:
         if worst.cause is Cause.CLIENT_SETUP:  # its paths may all be open
             return "critical"
@@ -168,13 +156,7 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
 
 
 def _problem_phrase(problem: Problem) -> str:
-    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where.
-
-    Some causes have a fixed phrase. Otherwise the topic of the problem's screen, such as `network`, is put before the
-    brief text, unless that already names its subject. Problems with backups, and sync findings that are not critical,
-    get only the topic. A repair that has replaced its HSM and lacks only the final check (`awaits_last_check`) keeps
-    its brief text.
-    """
+    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where."""
     if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
         return problem.brief
     if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
@@ -230,12 +212,7 @@ def _hsm_count(cluster: Cluster, mark: Mark | None) -> str:
 
 
 def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTopic) -> Mark | None:
-    """Return the worst mark of an area, or None if the status has no result for it.
-
-    It combines the problems whose details are on `screen` with the status's worst result for `topic`, which may be a
-    pass. If the network looks good, failed connection tests count too. Until the status is read, an area without
-    problems gets `waiting_mark`.
-    """
+    """Return the worst mark of an area, or None if the status has no result for it."""
     known_problems = fleet.known_problems(cluster)
     marks = [problem.mark for problem in filter(area_subject(screen), known_problems.problems)]
     status = fleet.statuses.get(cluster.cluster_id)
@@ -253,21 +230,15 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
 
 
 def _keys_mark(cluster: Cluster, fleet: FleetState) -> Mark | None:
-    """Return the mark of the area `Key sync`.
-
-    A known sync problem decides. Otherwise the area passes if the keys were checked since the UI opened, unless that
-    check could not read everything. It is pending during a check, and else not checked. It is None if the cluster is
-    not in service or has no active HSM, and so has no keys to check.
-    """
+    """Return the mark of the area `Key sync`; None if the cluster has no keys to check."""
     known_problems = fleet.known_problems(cluster)
     is_sync_problem = area_subject("sync")
     check = fleet.check(cluster).current
     if any(map(is_sync_problem, known_problems.problems)):
         return sign_of(is_sync_problem, known_problems)
     if fleet.is_checked(cluster):
-        return sign_of(
-            is_sync_problem, known_problems, Mark.UNREADABLE if check_mark(check) is Mark.UNREADABLE else NO_FINDING
-        )
+        is_unknown = check.has_missed_keys or check_mark(check) is Mark.UNREADABLE
+        return sign_of(is_sync_problem, known_problems, Mark.UNREADABLE if is_unknown else NO_FINDING)
     if check.running:
         return Mark.PENDING
     if cluster.state.in_service and cluster.active_hsms:

@@ -141,6 +141,7 @@ class ClusterScreen(ClusterBaseScreen):
             )
             self._busiest.show(samples, samples[0].at if samples else facts.at, facts.at)
         self.hsms.show(worst_hsms_first(cluster, self.fleet))
+        self.hsms.point_out_new_rows()
         self.verdict.draw(self._verdict)
         self._facts.draw(self._cluster_lines)
         self.detail.update()

@@ -434,24 +434,27 @@ class ClusterEvidence:
         }
 
     @property
-    def key_scope(self) -> KeyScope | None:
-        """Return whose keys were listed, and whose were not; None if no crypto user listed any.
+    def highest_key_count(self) -> HighestKeyCount:
+        """The count with which a listing is compared; unknown unless every ACTIVE HSM has one.
 
-        If every ACTIVE HSM has a key count, the highest is compared with the number of listed token keys. Equal numbers
-        show that the other crypto users have no keys, unless the count keeps changing or misses a newer key. Nor do
-        they if the HSMs lack more listed keys than their counts are behind: other keys then make up the number.
+        It proves nothing if the HSMs lack more listed keys than their counts are behind: other keys make up the number.
         """
+        if not self.has_all_key_counts:
+            return HighestKeyCount()
+        counts = self.counts[KEY_METRIC]
+        is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
+        highest = max(counts.values())
+        hides_keys = sum(highest - keys for keys in counts.values()) < len(self.missing_keys)
+        return HighestKeyCount(highest, is_changing or hides_keys)
+
+    @property
+    def key_scope(self) -> KeyScope | None:
+        """Return whose keys were listed, and whose were not; None if no crypto user listed any."""
         if self.keys is None:
             return None
-        counts = self.counts.get(KEY_METRIC, {})
-        count = HighestKeyCount()
-        if self.has_all_key_counts:
-            is_changing = self.has_uncounted_key or keeps_changing(self.series.get(KEY_METRIC, {}).values())
-            highest = max(counts.values())
-            hides_keys = sum(highest - keys for keys in counts.values()) < len(self.missing_keys)
-            count = HighestKeyCount(highest, is_changing or hides_keys)
         listed_keys = sum(key.token for key in self.keys)
-        return KeyScope.of(listed_keys, self.as_users, self.unlisted, count.comparable_count(listed_keys))
+        counted_keys = self.highest_key_count.comparable_count(listed_keys)
+        return KeyScope.of(listed_keys, self.as_users, self.unlisted, counted_keys)
 
     @property
     def needs_no_login(self) -> bool:
