@@ -25,6 +25,7 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
+from hsmctl.host.rules.client_check import ClientAspect
 from hsmctl.host.rules.probe import PORTS, probe_targets
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.past_probe import PastProbe
@@ -464,5 +465,5 @@ def _host_facts(row: ClientRow) -> Iterator[Fact]:
 def _passed_facts(check: ClusterCheck) -> Iterable[Fact]:
     """Return the checks that passed in every SDK component, each once, without the version check."""
     failed = {finding.what for finding in check.findings if finding.level is not FindingLevel.OK}
-    passed = (finding for finding in check.findings if finding.what not in (*failed, "version"))
+    passed = (finding for finding in check.findings if finding.what not in (*failed, ClientAspect.VERSION))
     return dict.fromkeys((finding.what, finding.says) for finding in passed)

@@ -206,7 +206,7 @@ def _hsms_of_failed_check(check: SyncCheck) -> set[str]:
     """
     if check.coverage and check.coverage.problems:
         return set(check.coverage.evidence.active)
-    if check.judgement and check.noun == "HSM":
+    if check.judgement and check.is_of_hsms:
         return set(check.judgement.reasons)
     return set()
 
@@ -256,7 +256,7 @@ def _with_own_check(facts: Facts, check: SyncCheck) -> Facts:
             at=check.at,
             saw_every_key=report.scope.full and not report.unreadable,
             stores_problems=check.through_host,
-            is_of_tokens=check.noun == "token",
+            is_of_tokens=not check.is_of_hsms,
         )
         facts = replace(facts, comparison=comparison)
     return facts

@@ -140,11 +140,14 @@ class SyncCheck:
         return bool(self.coverage and self.coverage.evidence.failures) and not self.login_refused
 
     @property
+    def is_of_hsms(self) -> bool:
+        """Whether HSMs are compared, and not the tokens of a context."""
+        return all(replica.name.startswith("hsm-") for replica in self.replicas)
+
+    @property
     def noun(self) -> str:
-        """Return what is compared: HSMs, or the tokens of a context."""
-        if all(replica.name.startswith("hsm-") for replica in self.replicas):
-            return "HSM"
-        return "token"
+        """The word for what is compared."""
+        return "HSM" if self.is_of_hsms else "token"
 
     def misses_an_hsm_of(self, cluster: Cluster) -> bool:
         """Return whether an HSM has become active since the results were read."""
