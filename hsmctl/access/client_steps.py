@@ -301,11 +301,19 @@ def writes_addresses(step: Step) -> bool:
     return step.action == AccessAction.EDIT_ADDRESSES or "-a" in NamedInputs.of(step.inputs).options
 
 
+@dataclass(frozen=True, kw_only=True)
+class ClientCluster(Inputs):
+    """The cluster that a client step is for."""
+
+    cluster: str | None = None
+    follows: str | None = None
+    """The cluster whose present addresses the step uses instead of the planned ones."""
+
+
 def _with_cluster(step: Step, plan: Plan) -> Step:
-    """Add the input `follows`: the cluster whose present addresses the step uses instead of the planned ones."""
     checks = (other for other in plan.steps if other.action == AccessAction.CHECK_CLIENT)
-    cluster_id = next((check.inputs.get("cluster", "") for check in checks), "")
-    return replace(step, inputs={**step.inputs, "follows": cluster_id})
+    cluster_id = next((ClientCluster.of(check.inputs).cluster for check in checks), None)
+    return step.with_inputs(ClientCluster(follows=cluster_id or ""))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -321,12 +329,12 @@ class _UnreachableHostInputs(Inputs):
 def with_unreachable_hosts(last_step: Step, hosts: Sequence[str], cluster_id: str) -> Step:
     """Return a plan's last step with a record of the hosts that were left out for not answering."""
     silent = _UnreachableHostInputs(silent_hosts=json.dumps(hosts), silent_hosts_of=cluster_id)
-    return replace(last_step, inputs={**last_step.inputs, **silent.stored()})
+    return last_step.with_inputs(silent)
 
 
 def _check_no_host_left_out(plan: Plan, _: StepResults) -> None:
     """Raise Partial if the finished plan left hosts out, so that a script does not go on to use them."""
-    silent = _UnreachableHostInputs.of(plan.steps[-1].inputs if plan.steps else {})
+    silent = _UnreachableHostInputs.of(plan.steps[-1].inputs) if plan.steps else _UnreachableHostInputs()
     if hosts := json.loads(silent.silent_hosts):
         fix = "when they run again: " + Command("client fix", *hosts, cluster=silent.silent_hosts_of)
         raise Partial(f"{list_names(hosts)} did not answer", "only the other hosts were changed", fix)
@@ -385,9 +393,10 @@ class ClientSteps(Service):
 
     def _check_hosts_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         """Check that the HSMs accept each new certificate, and that no host has gone to another cluster meanwhile."""
-        if not steps[0].inputs["follows"]:
+        cluster_id = ClientCluster.of(steps[0].inputs).follows
+        if not cluster_id:
             return
-        cluster = self.account.cluster(steps[0].inputs["follows"])
+        cluster = self.account.cluster(cluster_id)
         actions = (AccessAction.CONFIGURE_CLIENT, AccessAction.EDIT_ADDRESSES)
         runs = [NamedInputs.of(record.step.inputs) for record in operation.left if record.step.action in actions]
         for host in dict.fromkeys(run.host for run in runs):
@@ -405,7 +414,7 @@ class ClientSteps(Service):
 
     def _present_addresses(self, step: Step, planned: Sequence[str]) -> Sequence[str]:
         """Return the addresses that the HSMs have now, in the IP version of the planned ones."""
-        cluster_id = step.inputs.get("follows")
+        cluster_id = ClientCluster.of(step.inputs).follows
         if not cluster_id:
             return planned
         addresses = expected_addresses(self.account.cluster(cluster_id).hsms, planned)

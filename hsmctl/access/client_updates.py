@@ -36,11 +36,12 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.hsms import ONE_HSM_WARNING
 from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.client_ownership import STRANDED, ClusterAddresses, OwnEntry, Ownership
+from hsmctl.cluster.rules.client_ownership import STRANDED, OwnEntry, Ownership
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.connection import Service
@@ -331,7 +332,7 @@ class ClientUpdates(Service):
         The last step is recognized by the inputs that `_with_final_report` has added.
         """
         step_results = yield from run(step, results)
-        if not ClusterAddresses().stored().keys() <= step.inputs.keys():
+        if ClusterAddresses.of(step.inputs).cluster_addresses is None:
             return step_results
         cluster = self.account.cluster(results["cluster_id"])
         hsms = _remaining_hsms(cluster, ())
@@ -702,4 +703,4 @@ def _with_final_report(plan: Plan, cluster: Cluster) -> Plan:
 
 def _with_last_inputs(plan: Plan, inputs: Inputs) -> Plan:
     *earlier_steps, last_step = plan.steps
-    return replace(plan, steps=(*earlier_steps, replace(last_step, inputs={**last_step.inputs, **inputs.stored()})))
+    return replace(plan, steps=(*earlier_steps, last_step.with_inputs(inputs)))

@@ -175,7 +175,8 @@ class MutualTls(AdminPlans):
 
     def _check_enforcement_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
         if EnforcementInputs.of(steps[0].inputs).level is MtlsEnforcement.CLUSTER:
-            yield from self._check_nobody_cut_off(self.account.cluster(operation.target), steps[0].inputs["host"])
+            host = AdminAccess.of(steps[0].inputs).host
+            yield from self._check_nobody_cut_off(self.account.cluster(operation.target), host)
 
     def _check_nobody_cut_off(self, cluster: Cluster, host: str) -> Iterator[Precondition]:
         """Check every registered host and every other source before enforcement; `HOSTS` needs only two good hosts."""

@@ -17,6 +17,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
@@ -25,6 +26,14 @@ from hsmctl.sync.evidence_check import EvidenceChecks
 from hsmctl.token.rules.hsm_types import type_named
 
 _READ_ERRORS = (Conflict, Denied, Unreachable, UsageError)
+
+
+@dataclass(frozen=True, kw_only=True)
+class _PolicyInputs(Inputs):
+    """The trust anchor or the enforcement that any step about mutual TLS has stored."""
+
+    certificate: str = ""
+    level: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,16 +164,13 @@ class MtlsPolicies(Service):
         return self.policy_of_backup(backup)
 
     def _journal_changes(self, cluster_id: str) -> Iterator[_PolicyChange]:
-        """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first.
-
-        A step about an anchor has the input `certificate`, and one that sets the enforcement has `level`. Only steps
-        that have, or may have, changed something count.
-        """
+        """Yield what the journal has of a cluster's trust anchors and enforcement, oldest first."""
         for operation in self.connection.operations.current():
             if operation.plan.noun != "mtls" or operation.target != cluster_id:
                 continue
             for record in operation.steps:
-                value = record.step.inputs.get("certificate") or record.step.inputs.get("level")
+                inputs = _PolicyInputs.of(record.step.inputs)
+                value = inputs.certificate or inputs.level
                 if record.changed and value:
                     changed_at = operation.updated_at or operation.plan.made_at
                     yield _PolicyChange(at=changed_at, action=record.step.action, value=value.strip())

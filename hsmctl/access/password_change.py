@@ -45,6 +45,7 @@ from hsmctl.change.rules.impact import Impact, is_user_repair
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults, StepState
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
@@ -153,7 +154,7 @@ class PasswordChanges(Service):
         stored = places.stored_password(cluster, name, source)
         password = self._saved_password(place, name, cluster)
         if password is None:
-            if not any(step.inputs.get("sink") for step in plan.steps):  # no step generates one
+            if not any(StepUser.of(step.inputs).sink for step in plan.steps):  # no step generates one
                 return plan
             risk = f"{passwords.describe_place(place, name)} is empty, so this gives {name} a new password."
             command = places.own_place_command(cluster, name, stored.moved_to or PASSWORD_SOURCE)
@@ -601,7 +602,7 @@ def log_out_advice(name: str, role: Role) -> str:
 def setting_uses(step: Step, earlier_results: StepResults) -> Uses:
     """Return the host, files and keyring entries that a step needs in which an admin sets a password."""
     admin = admin_uses(step, earlier_results)
-    place = place_uses(step.inputs.get("sink", ""))
+    place = place_uses(StepUser.of(step.inputs).sink)
     return replace(admin, files=(*admin.files, *place.files), keyring=(*admin.keyring, *place.keyring))
 
 
@@ -622,7 +623,7 @@ def _unfinished_rotation_check(name: str, storage: PasswordStorage) -> Precondit
 
 def _sets_typed_password(step: Step) -> bool:
     """Return whether a step sets a password that is typed, whatever the context stores."""
-    return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not step.inputs.get("sink")
+    return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not StepUser.of(step.inputs).sink
 
 
 def _is_own_password(access: AdminAccess, name: str) -> bool:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
-from hsmctl.access.user_inputs import CreationInputs, RoleInputs, UserInputs
+from hsmctl.access.user_inputs import CreationInputs, MfaInputs, RoleInputs, UserInputs
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, LoginBlocked, Partial, PinError, UsageError
 from hsmctl.base.polling import Wait
@@ -194,16 +194,16 @@ def with_proof(steps: Sequence[Step], *, keeps_password: bool) -> tuple[Step, ..
     *changes, check = steps
     setting_step = [step for step in changes if step.action in SETTING_ACTIONS][-1]
     user = CreationInputs.of(setting_step.inputs)
-    enrols = setting_step.action == AccessAction.ENROL_MFA
-    sets_current = bool(user.current) or (enrols and "after_setting" not in setting_step.inputs)
+    mfa = MfaInputs.of(setting_step.inputs) if setting_step.action == AccessAction.ENROL_MFA else None
+    sets_current = bool(user.current) or (mfa is not None and not mfa.after_setting)
     inputs = ProofInputs(
         name=user.name,
         password_in=FROM_CONTEXT if sets_current else user.sink,
-        mfa_key=setting_step.inputs.get("key", ""),
+        mfa_key=mfa.key if mfa else "",
         keeps_password="yes" if keeps_password or sets_current else "",
         joins_hsms=user.current or "",
     )
-    proof = replace(check, says=f"{check.says}, and test its login", inputs={**check.inputs, **inputs.stored()})
+    proof = replace(check, says=f"{check.says}, and test its login").with_inputs(inputs)
     return (*changes, proof)
 
 

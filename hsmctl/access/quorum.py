@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.admin_plans import AdminPlans
+from hsmctl.access.user_inputs import QuorumValueInputs, TokenDeletionInputs
 from hsmctl.access.user_signing_keys import UserSigningKeys
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice
@@ -66,29 +67,6 @@ class ApproverInputs(Inputs):
 
     key: str
     role: Role = Role.ADMIN
-
-
-@dataclass(frozen=True, kw_only=True)
-class QuorumValueInputs(Inputs):
-    """The number of approvals that a service is to need."""
-
-    service: QuorumTopic
-    value: int
-    previous: int | None = None
-    """The number when the plan was made; None if the HSMs disagreed, or an earlier version made it."""
-
-    @property
-    def results(self) -> StepResults:
-        """What the step reports once the value is set."""
-        return {f"quorum_{self.service}": str(self.value)}
-
-
-@dataclass(frozen=True, kw_only=True)
-class TokenDeletionInputs(Inputs):
-    """Whose open tokens are deleted."""
-
-    everybody: str
-    """Not empty to delete the tokens of all users; empty for only those of the admin who logs in."""
 
 
 class Quorums(AdminPlans):

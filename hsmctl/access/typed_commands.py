@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.user_inputs import QuorumValueInputs, TokenDeletionInputs
 from hsmctl.change.rules.plan import Step
 from hsmctl.host.rules.quorum import OFF
 
@@ -38,10 +39,11 @@ def typed_commands(steps: Iterable[Step]) -> list[str]:
     lines = []
     for step in steps:
         if step.action == AccessAction.DELETE_TOKENS:
-            scope = "all" if step.inputs["everybody"] else "user"
+            scope = "all" if TokenDeletionInputs.of(step.inputs).everybody else "user"
             lines.append(f"quorum token-sign delete --scope {scope}")
         if step.action == AccessAction.SET_QUORUM:
-            value = max(int(step.inputs["value"]), OFF)
-            lines.append(f"quorum token-sign set-quorum-value --service {step.inputs['service']} --value {value}")
+            quorum = QuorumValueInputs.of(step.inputs)
+            value = max(quorum.value, OFF)
+            lines.append(f"quorum token-sign set-quorum-value --service {quorum.service} --value {value}")
         lines += [template.format_map(step.inputs) for template in _TEMPLATES.get(step.action, ())]
     return lines

@@ -36,6 +36,7 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
 from hsmctl.host.approval import AdminAccess
@@ -154,7 +155,7 @@ class UserAccounts(AdminPlans):
 
         If the admin's password is not available, the plan thus fails before anything is saved.
         """
-        saving_steps = [step for step in plan.steps if step.inputs.get("sink")]
+        saving_steps = [step for step in plan.steps if StepUser.of(step.inputs).sink]
         if saving_steps:
             self.use(Admins).read_credentials(AdminAccess.of(saving_steps[0].inputs))
         return plan
@@ -551,12 +552,11 @@ class UserAccounts(AdminPlans):
     def _with_password_place(self, step: Step, sink: str, cluster: Cluster) -> Step:
         """Return the step with the place of the password that it sets, if it sets one and that is not typed.
 
-        Two kinds of step stay unchanged. One with the input `current` copies a user to more HSMs and needs the user's
-        existing password. One with `rotate` is part of the replacement of a stored password, and already has its place.
+        A step that copies a user needs the existing password, and one of a rotation has its place already.
         """
-        if step.action not in SETTING_ACTIONS or {"current", "rotate"} & step.inputs.keys():
+        user = StepUser.of(step.inputs)
+        if step.action not in SETTING_ACTIONS or user.current or user.rotate:
             return step
-        user = RoleInputs.of(step.inputs)
         passwords = self.use(Passwords)
         place = passwords.place(user.name, sink, cluster)
         if not place and step.action == AccessAction.CREATE_USER:

@@ -1,16 +1,12 @@
-"""The inputs of the plan steps that change HSM users.
-
-A field that is None is not stored.
-
-That is why a flag is a string here: "set" means not empty. No class holds a password, only the place where it is
-stored.
-"""
+"""The inputs of the plan steps that change HSM users and their quorum. None holds a password, only its place."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.operation import StepResults
+from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import Role
 
 
@@ -72,3 +68,26 @@ class CoverageInputs(UserInputs):
     """Set if the user is to have MFA afterwards, as before."""
     was_approver: str | None = None
     """Set if the user is to be registered as an approver afterwards, as before."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class QuorumValueInputs(Inputs):
+    """The number of approvals that a service is to need."""
+
+    service: QuorumTopic
+    value: int
+    previous: int | None = None
+    """The number when the plan was made; None if the HSMs disagreed, or an earlier version made it."""
+
+    @property
+    def results(self) -> StepResults:
+        """What the step reports once the value is set."""
+        return {f"quorum_{self.service}": str(self.value)}
+
+
+@dataclass(frozen=True, kw_only=True)
+class TokenDeletionInputs(Inputs):
+    """Whose open tokens are deleted."""
+
+    everybody: str
+    """Not empty to delete the tokens of all users; empty for only those of the admin who logs in."""

@@ -7,7 +7,7 @@ it may set another admin's password: two admins who changed each other would bot
 from __future__ import annotations
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.user_inputs import CoverageInputs, DeletionInputs, RoleInputs
+from hsmctl.access.user_inputs import CoverageInputs, DeletionInputs, MfaInputs, RoleInputs
 from hsmctl.base.command import Command
 from hsmctl.change.rules.impact import REPEAT, finish_by_sync_check, is_user_repair
 from hsmctl.change.rules.plan import Plan, Step
@@ -27,7 +27,8 @@ def finish_setting(step: Step, plan: Plan) -> str:
     replaces its password, so its user is changed on all or none.
     """
     user = RoleInputs.of(step.inputs)
-    if user.name in (ADMIN_NAME, KMS_USER) or "replaces" in step.inputs:
+    replaces_mfa = step.action == AccessAction.ENROL_MFA and MfaInputs.of(step.inputs).replaces
+    if user.name in (ADMIN_NAME, KMS_USER) or replaces_mfa:
         return ""
     if user.role is Role.ADMIN and AdminAccess.of(step.inputs).admin.lower() != ADMIN_NAME:
         return ""

@@ -28,6 +28,8 @@ from hsmctl.cluster.rules.drift import (
 from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.rules.actions import KmsAction
+from hsmctl.kms.rules.key import KmsKeyInputs
+from hsmctl.kms.rules.store import StoreInputs
 from hsmctl.status.timeline import HISTORY
 
 _CREATION_MARGIN = timedelta(minutes=15)
@@ -70,12 +72,12 @@ class Drift(Service):
     def _warnings(self, plan: Plan) -> Iterator[str]:
         if changes_cluster(plan) and (tool := _unless_hsmctl(self._tool_of_cluster(plan.target))):
             yield from cluster_drift(plan, tool)
-        readers: dict[str, Callable[[str], ManagingTool | None]] = {
-            **{step.inputs["kms_key_id"]: self._tool_of_key for step in plan.steps if step.action in _KMS_KEY_ACTIONS},
-            **{
-                step.inputs["store_id"]: self._tool_of_store for step in plan.steps if step.action in _KEY_STORE_ACTIONS
-            },
-        }
+        readers: dict[str, Callable[[str], ManagingTool | None]] = {}
+        for step in plan.steps:
+            if step.action in _KMS_KEY_ACTIONS and (key_id := KmsKeyInputs.of(step.inputs).kms_key_id):
+                readers[key_id] = self._tool_of_key
+            elif step.action in _KEY_STORE_ACTIONS:
+                readers[StoreInputs.of(step.inputs).store_id] = self._tool_of_store
         for name, read in readers.items():
             if tool := _unless_hsmctl(read(name)):
                 yield from (managed_warning(name.rpartition("/")[2], tool), reconciliation_advice(tool))

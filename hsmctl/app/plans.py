@@ -117,14 +117,20 @@ def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) 
     elif plan.noun == "client" and not plan.account:
         command = Command("token list", cluster=None)
     elif plan.subject == "clients" and plan.noun == "client":
-        command = Command("client check", cluster=plan.steps[-1].inputs["cluster"])
+        command = Command("client check", cluster=_cluster_of_clients(plan))
     elif command is _NEXT_BY_NOUN["client"]:
-        command = command.with_changes(
-            plan.subject.removeprefix("client-"), cluster=plan.steps[-1].inputs.get("cluster")
-        )
+        command = command.with_changes(plan.subject.removeprefix("client-"), cluster=_cluster_of_clients(plan))
     if "copy-backup" in actions:
-        command = command.with_changes(options={"--region": actions["copy-backup"].inputs["region"]})
+        from hsmctl.cluster.rules.backup import BackupCopyInputs
+
+        command = command.with_changes(options={"--region": BackupCopyInputs.of(actions["copy-backup"].inputs).region})
     return for_cluster(command, cluster)
+
+
+def _cluster_of_clients(plan: Plan) -> str | None:
+    from hsmctl.access.client_steps import ClientCluster
+
+    return ClientCluster.of(plan.steps[-1].inputs).cluster
 
 
 def playbook_of(connection: Connection, noun: str) -> Playbook:
@@ -178,11 +184,12 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
     would reject.
     """
     from hsmctl.app.drift import Drift
+    from hsmctl.cluster.rules.cluster_steps import RestoredBackup
     from hsmctl.integration.rules.deletion_warnings import add_service_warnings
     from hsmctl.status.timeline import Timelines
 
     plan = connection.use(Timelines).add_activity_warnings(connection.use(Drift).add_drift_warnings(plan))
-    if plan.noun == "cluster" and plan.steps and (backup_id := plan.steps[0].inputs.get("source_backup")):
+    if plan.noun == "cluster" and plan.steps and (backup_id := RestoredBackup.of(plan.steps[0].inputs).source_backup):
         from hsmctl.access.mtls_guard import MtlsGuard
 
         plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)

@@ -37,7 +37,6 @@ from hsmctl.change.rules.event import (
 )
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.rules.precondition import WAITS_FOR
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, with_resuming_advice
 from hsmctl.change.storage import Journal
@@ -112,9 +111,8 @@ class OperationRun:
             yield StepStarted(record.number, record.step)
         else:
             for precondition in record.step.preconditions:
-                # This input marks a check that can take minutes, and says what it waits for.
-                if WAITS_FOR in precondition.inputs:
-                    yield StepProgress(record.number, f"waiting for {precondition.inputs[WAITS_FOR]}", timedelta())
+                if awaited := precondition.marks.waits_for:
+                    yield StepProgress(record.number, f"waiting for {awaited}", timedelta())
             check_times: dict[int, datetime] = {}
             for _ in range(_MOST_CHECKS):
                 began = self.clock.now()

@@ -28,7 +28,6 @@ from hsmctl.change.rules.event import Event
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
-from hsmctl.change.rules.precondition import ENDS_OPERATION
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, guarded_plan
 from hsmctl.change.storage import Journal, Locks, lock_account
@@ -185,8 +184,9 @@ class Operations:
     def close_if_impossible(self, operation_id: str, reviewed: Sequence[Precondition]) -> None:
         """Abandon an operation and raise OperationFailed, if its review has found that it can never be finished."""
         for check in reviewed:
-            if ENDS_OPERATION in check.inputs and not check.met:
-                error = OperationFailed(check.refusal, check.why, check.inputs[ENDS_OPERATION])
+            instead = check.marks.ends_operation
+            if instead is not None and not check.met:
+                error = OperationFailed(check.refusal, check.why, instead)
                 self.abandon(operation_id, str(error))
                 raise error
 

@@ -165,6 +165,10 @@ class Playbook:
         inputs = {name: reasons[option] for option, name in runner.reasons.items() if option in reasons}
         return replace(step, inputs={**step.inputs, **inputs})
 
+    def has_reason(self, step: Step, option: str) -> bool:
+        """Return whether this option has overridden a check that the step makes itself."""
+        return self.runners[step.action].reasons.get(option, "") in step.inputs
+
     @contextmanager
     def open_readers(self) -> Iterator[Mapping[str, Reader]]:
         """Yield the readers for one round of checks."""

@@ -15,9 +15,17 @@ from dataclasses import replace
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
-from hsmctl.change.rules.impact import AFFECTS_OTHERS, MISSES_HSM, REPEAT, THROUGH_HOST, HoldTerms, Impact, guards_of
+from hsmctl.change.rules.impact import (
+    AFFECTS_OTHERS,
+    MISSES_HSM,
+    REPEAT,
+    THROUGH_HOST,
+    GuardInputs,
+    HoldTerms,
+    Impact,
+    guards_of,
+)
 from hsmctl.change.rules.interlock import (
-    AWAITS_COUNTS,
     DISCONNECTED_WAIVER,
     LAST_COPY_WAIVER,
     UNCHECKED_WAIVER,
@@ -25,8 +33,8 @@ from hsmctl.change.rules.interlock import (
 )
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.rules.plan_checks import SHOWS_LOSS
-from hsmctl.change.rules.precondition import ENDS_OPERATION, WAITS_FOR
+from hsmctl.change.rules.precondition import CheckMarks
+from hsmctl.change.rules.shared_inputs import StepHsm
 
 _logger = logging.getLogger(__name__)
 
@@ -43,7 +51,7 @@ def guarded_plan(plan: Plan, playbook: Playbook) -> Plan:
                     result = result.postponed("nothing is deleted")
                 step = steps[number - 1]
                 # Scripts find a guard beside its step's other checks, but in the plan if that deletes HSMs.
-                if step.preconditions and "hsm" not in step.inputs:
+                if step.preconditions and not StepHsm.of(step.inputs).hsm:
                     steps[number - 1] = replace(step, preconditions=(result, *step.preconditions))
                 else:
                     guards.append(result)
@@ -64,7 +72,7 @@ def one_way_steps(steps: Iterable[Step], playbook: Playbook) -> list[Step]:
 
 def with_resuming_advice(check: Precondition, operation_id: str) -> Precondition:
     """Say that the override of a failed check belongs to `operation resume`; repeating the command could buy twice."""
-    if check.met or not check.waiver or SHOWS_LOSS in check.inputs:
+    if check.met or not check.waiver or check.marks.shows_loss:
         return check
     resume = Command("operation resume", operation_id, cluster=None, options={check.waiver: Blank("REASON")})
     return replace(check, fix=check.fix + "; to override it: " + resume)
@@ -80,7 +88,7 @@ def _guards_with_last_step(plan: Plan, playbook: Playbook) -> list[tuple[Precond
     guards = {}
     for number, step in enumerate(plan.steps, 1):
         for guard in guards_of(step, playbook.impact(step), plan, can_finish_later=can_finish_later):
-            guards[guard.key, *guard.inputs.values()] = guard, number
+            guards[guard.key, GuardInputs.of(guard.inputs), HoldTerms.of(guard.inputs)] = guard, number
     return list(guards.values())
 
 
@@ -91,9 +99,9 @@ def _is_due(guard: Precondition, number: int, last_step: int) -> bool:
 
 
 def _ending_operation(check: Precondition, note: str) -> Precondition:
-    if check.met or ENDS_OPERATION in check.inputs:
+    if check.met or check.marks.ends_operation is not None:
         return check
-    return replace(check, why=check.why + f"; {note}", inputs={**check.inputs, ENDS_OPERATION: check.fix})
+    return replace(check, why=check.why + f"; {note}").with_inputs(CheckMarks(ends_operation=check.fix))
 
 
 def _way_to_finish(plan: Plan, playbook: Playbook) -> str:
@@ -150,14 +158,14 @@ class OperationChecks:
         if record.step.effect is Effect.WAIT:
             return own_checks
         guards = [guard for guard, last_step in self._guards if _is_due(guard, record.number, last_step)]
-        if any(WAITS_FOR in check.inputs for check in own_checks):  # a hold can be set meanwhile
+        if any(check.marks.waits_for for check in own_checks):  # a hold can be set meanwhile
             own_checks += guards
         return [*guards, *self._plan_checks, *own_checks]
 
     def read(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
         """Return the present result of a check, waived if the operator has accepted this failure."""
         result = self._with_override(readers[check.key](check, results))
-        if result.key == SafetyCheck.CONNECTED and (result.waived or MISSES_HSM in result.inputs):
+        if result.key == SafetyCheck.CONNECTED and (result.waived or result.marks.misses_hsm):
             self._lost_connection = result
         return result
 
@@ -177,7 +185,7 @@ class OperationChecks:
         The same follows a step whose own check of the connections was overridden.
         """
         step = self._plan.steps[number - 1]
-        was_overridden = self._playbook.runners[step.action].reasons.get(DISCONNECTED_WAIVER, "") in step.inputs
+        was_overridden = self._playbook.has_reason(step, DISCONNECTED_WAIVER)
         for guard, last_step in self._guards:
             if guard.key != SafetyCheck.CONNECTED or not (number == last_step or was_overridden):
                 continue
@@ -186,7 +194,7 @@ class OperationChecks:
                     check = readers[guard.key](guard, results)
             except HsmctlError as error:
                 check = replace(guard, unknown=True, why=str(error))
-            if MISSES_HSM in check.inputs:
+            if check.marks.misses_hsm:
                 self._lost_connection = check
             elif check.unknown:
                 _logger.warning("could not check that the change has reached every HSM: %s", check.why)
@@ -202,7 +210,7 @@ class OperationChecks:
     def check_complete(self) -> None:
         """Raise Partial if the finished operation may have missed an HSM."""
         if check := self._lost_connection:
-            sync_check: str = Command("sync check", cluster=check.inputs["cluster_id"])
+            sync_check: str = Command("sync check", cluster=GuardInputs.of(check.inputs).cluster_id)
             if self._plan.noun == "user":
                 sync_check += "; it cannot see a password or MFA key, so if you have replaced one, keep the old one too"
             fix = "when the host reaches every HSM: " + (_way_to_finish(self._plan, self._playbook) or sync_check)
@@ -241,7 +249,7 @@ class OperationChecks:
         try:
             with self._playbook.open_readers() as readers:
                 for check in self.due(record):
-                    yield self._read_at_once(check, readers, operation.found)
+                    yield self.read(check.without_waiting(), readers, operation.found)
             if is_next:
                 yield from self.plan_again(operation)
         except (Denied, Interrupted):
@@ -253,7 +261,7 @@ class OperationChecks:
                 holds=False,
                 why=error.why,
                 fix="close the operation: " + _abandon_command(operation) + "; then " + error.hint,
-                inputs={ENDS_OPERATION: error.hint},
+                inputs=CheckMarks(ends_operation=error.hint).stored(),
             )
         except Conflict as error:
             what = f"step {record.number} can run"
@@ -266,12 +274,6 @@ class OperationChecks:
             yield Precondition(what=what, holds=True, unknown=True, why=f"could not check it now: {error}")
         if any(later.step.preconditions for later in changes if later is not operation.left[0]):
             yield Precondition(what="later steps are checked when they start", holds=True, unknown=True)
-
-    def _read_at_once(self, check: Precondition, readers: Mapping[str, Reader], results: StepResults) -> Precondition:
-        """Read a check without waiting for new key counts."""
-        inputs = dict(check.inputs)
-        inputs.pop(AWAITS_COUNTS, None)
-        return self.read(replace(check, inputs=inputs), readers, results)
 
     def _with_reader(self, checks: Iterable[Precondition]) -> list[Precondition]:
         """Return the checks that have a reader, without the stored results of guards."""

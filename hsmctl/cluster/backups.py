@@ -13,6 +13,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, NotFound, UsageError
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
@@ -21,6 +22,7 @@ from hsmctl.cluster.rules.backup import (
     CAN_BE_DELETED,
     BackupAction,
     BackupAge,
+    BackupCopyInputs,
     BackupInputs,
     can_be_deleted,
     check_accounts,
@@ -52,10 +54,9 @@ class BackupDetails:
 
 
 @dataclass(frozen=True, kw_only=True)
-class _CopyInputs(BackupInputs):
-    """The step inputs for copying a backup to `region`."""
-
-    region: str
+class _BackupCluster(Inputs):
+    cluster_id: str | None = None
+    """Empty if AWS names none; None in the plans of earlier versions."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -158,7 +159,7 @@ class Backups(Service):
         """
         if region == self.plane.region:
             raise UsageError(f"copy to {region}", "the backup is already in this region", "choose another region")
-        inputs = _CopyInputs(backup=backup.backup_id, region=region).stored()
+        inputs = BackupCopyInputs(backup=backup.backup_id, region=region).stored()
         steps = (
             Step(
                 action=BackupAction.COPY_BACKUP,
@@ -249,7 +250,7 @@ class Backups(Service):
         says = f"{verb} {backup.backup_id} {how_long}"
         step = _step(BackupAction.RETAIN_BACKUP, says, backup, "cloudhsm:ModifyBackupAttributes")
         retention = _RetentionInputs(backup=backup.backup_id, for_ever=str(for_ever).lower())
-        step = replace(step, inputs={**step.inputs, **retention.stored()})
+        step = step.with_inputs(retention)
         plan = self._plan(f"{verb} {backup.backup_id}", backup, (step,), *refusals, warnings=warnings)
         return replace(plan, is_redundant=backup.never_expires == for_ever)
 
@@ -341,7 +342,7 @@ class Backups(Service):
         return Playbook(runners, {CAN_BE_DELETED: self._recheck_deletable})
 
     def _copies(self, step: Step) -> Sequence[Backup]:
-        inputs = _CopyInputs.of(step.inputs)
+        inputs = BackupCopyInputs.of(step.inputs)
         return self.use(AwsBackups).copies(inputs.backup, inputs.region)
 
     def _record_existing_copies(self, step: Step, _: StepResults) -> StepResults:
@@ -350,7 +351,7 @@ class Backups(Service):
 
     def _copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
         known_copies = self._record_existing_copies(step, results)
-        inputs = _CopyInputs.of(step.inputs)
+        inputs = BackupCopyInputs.of(step.inputs)
         yield "calling CopyBackupToRegion"
         self.use(AwsBackups).copy(inputs.backup, inputs.region)
         return known_copies
@@ -451,7 +452,7 @@ class Backups(Service):
 
     def _with_cluster(self, step: Step, _: Plan) -> Step:
         """Add the backup's cluster, whose hold protects it, to a step of an earlier version."""
-        if "cluster_id" in step.inputs:
+        if _BackupCluster.of(step.inputs).cluster_id is not None:
             return step
         return replace(step, inputs={**step.inputs, **_backup_inputs(self._step_backup(step))})
 
@@ -502,7 +503,7 @@ class Backups(Service):
 
 def _backup_inputs(backup: Backup) -> dict[str, str]:
     cluster_id = backup.cluster_id or backup.source_cluster or ""
-    return {**BackupInputs(backup=backup.backup_id).stored(), "cluster_id": cluster_id}
+    return BackupInputs(backup=backup.backup_id).stored() | _BackupCluster(cluster_id=cluster_id).stored()
 
 
 def _retention_impact(step: Step) -> Impact:

@@ -22,12 +22,12 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice, waiv
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
-from hsmctl.change.rules.impact import IF_READABLE, MISSES_HSM
+from hsmctl.change.rules.impact import GuardInputs
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
-from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.rules.client_addresses import address_mismatch, address_problems
 from hsmctl.connection import Service
@@ -153,7 +153,7 @@ class ChangePreconditions(Service):
                     if target not in consoles:
                         consoles[target] = stack.enter_context(self.connection.console.open(*target))
                 except (Conflict, Denied, Unreachable) as error:
-                    if IF_READABLE not in precondition.inputs:
+                    if not GuardInputs.of(precondition.inputs).if_readable:
                         raise
                     return replace(precondition, holds=True, unknown=True, why=str(error))
                 return self._evaluate(precondition, consoles[target])
@@ -222,7 +222,7 @@ def _check_approvers_remain(precondition: Precondition, _: Cluster, console: Cli
 def _check_approval_possible(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
     """Check that the HSMs agree on the approvals needed, and that a bundle file is given for them.
 
-    Only hsmctl needs a bundle file, so that part is marked `ONLY_FOR_HSMCTL`. If it fails, the plan may still show how
+    Only hsmctl needs a bundle file, so that part is marked `only_for_hsmctl`. If it fails, the plan may still show how
     to make the change by hand, which it withholds when a safety check fails.
     """
     inputs = _PreconditionInputs.of(precondition.inputs)
@@ -247,10 +247,9 @@ def _check_approval_possible(precondition: Precondition, _: Cluster, console: Cl
         what = f"a bundle file for {pluralize(needed, 'approval')} is given"
         why = inputs.bundle or f"{pluralize(needed, 'approval')} needed, no bundle file given"
     return replace(
-        precondition,
+        precondition.with_inputs(CheckMarks(only_for_hsmctl=True)),
         what=what,
         problem="the change needs quorum approval",
-        inputs={**precondition.inputs, ONLY_FOR_HSMCTL: "yes"},
         holds=not needed or bool(inputs.bundle),
         why=why,
         fix=OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
@@ -288,16 +287,15 @@ def _check_connected(precondition: Precondition, cluster: Cluster, console: CliC
     try:
         connected_count = len(console.hsms())
     except HsmctlError as error:
-        return replace(check, holds=IF_READABLE in check.inputs, unknown=True, why=str(error))
+        return replace(check, holds=GuardInputs.of(check.inputs).if_readable, unknown=True, why=str(error))
     if members <= connected_count < cluster.member_count:
         return replace(
-            check,
+            check.with_inputs(CheckMarks(misses_hsm=True)),
             what="the change reaches every HSM",
             holds=True,
             unknown=True,
             why=f"{console.host} is connected to {connected_count} of {cluster.member_count}; "
             f"AWS reports {', '.join(degraded_ids)} as DEGRADED",
-            inputs={**check.inputs, MISSES_HSM: "yes"},
         )
     return replace(check, holds=connected_count >= members, why=f"connected to {connected_count}")
 

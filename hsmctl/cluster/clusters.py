@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
@@ -18,7 +18,6 @@ from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.text_format import instant, pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
@@ -32,7 +31,9 @@ from hsmctl.cluster.rules.cluster_steps import (
     AwaitedCluster,
     ClusterCreation,
     DeletedCluster,
+    ModifyInputs,
     NewCluster,
+    TagTarget,
     create_cluster_step,
     step_tags,
     tag_inputs,
@@ -85,21 +86,6 @@ _LISTED_WITHIN = 120.0
 """Seconds after which AWS must list a new cluster."""
 _DELETION_STATES = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 _NEVER_READY = (*_DELETION_STATES, ClusterState.DEGRADED)
-
-
-@dataclass(frozen=True, kw_only=True)
-class _ModifyInputs(Inputs):
-    """The inputs of ModifyCluster: another HSM type, or another backup retention."""
-
-    hsm_type: str | None = None
-    days: int | None = None
-
-
-@dataclass(frozen=True, kw_only=True)
-class _TagTarget(Inputs):
-    """The inputs of a tag or untag step; `resource` is None if the step tags the operation's cluster."""
-
-    resource: str | None = None
 
 
 class Clusters(Service):
@@ -236,7 +222,7 @@ class Clusters(Service):
             says=f"set the backup retention to {days} days",
             effect=effect,
             undo_days=undo_days,
-            inputs=_ModifyInputs(days=days).stored(),
+            inputs=ModifyInputs(days=days).stored(),
             permissions=("cloudhsm:ModifyCluster",),
         )
         title = f"keep the backups of {cluster.cluster_id} for {days} days"
@@ -412,7 +398,7 @@ class Clusters(Service):
     def _check_modification_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
         """Repeat the checks of a migration, or refuse a retention that has become a shortening without confirmation."""
         cluster = self.account.cluster(operation.target)
-        change = _ModifyInputs.of(steps[0].inputs)
+        change = ModifyInputs.of(steps[0].inputs)
         if change.days is None:
             return self.plan_migrate(cluster, change.hsm_type or "", {}).checks
         plan = self.plan_retention(cluster, change.days)
@@ -521,7 +507,7 @@ class Clusters(Service):
 
     def _modify(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling ModifyCluster"
-        change = _ModifyInputs.of(step.inputs)
+        change = ModifyInputs.of(step.inputs)
         edits = self.use(AwsClusterEdits)
         if change.hsm_type is not None:
             edits.change_type(results["cluster_id"], change.hsm_type)
@@ -532,7 +518,7 @@ class Clusters(Service):
     def _find_modification(self, step: Step, results: StepResults) -> StepResults | None:
         """Report the step as done if the cluster already has the new setting or is changing to it."""
         cluster = self.account.cluster(results["cluster_id"])
-        change = _ModifyInputs.of(step.inputs)
+        change = ModifyInputs.of(step.inputs)
         if change.hsm_type is not None:
             is_done = cluster.state.migrating or cluster.hsm_type == change.hsm_type
         else:
@@ -541,13 +527,13 @@ class Clusters(Service):
 
     def _tag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling TagResource"
-        self.use(AwsClusterEdits).tag(_TagTarget.of(step.inputs).resource or results["cluster_id"], step_tags(step))
+        self.use(AwsClusterEdits).tag(TagTarget.of(step.inputs).resource or results["cluster_id"], step_tags(step))
         return {}
 
     def _untag(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "calling UntagResource"
         self.use(AwsClusterEdits).untag(
-            _TagTarget.of(step.inputs).resource or results["cluster_id"], list(step_tags(step))
+            TagTarget.of(step.inputs).resource or results["cluster_id"], list(step_tags(step))
         )
         return {}
 
@@ -588,7 +574,7 @@ def _migrate_step(hsm_type: str, preconditions: tuple[Precondition, ...]) -> Ste
         action=ClusterAction.MODIFY_CLUSTER,
         says=f"start the migration to {hsm_type}",
         effect=Effect.DESTROY,
-        inputs=_ModifyInputs(hsm_type=hsm_type).stored(),
+        inputs=ModifyInputs(hsm_type=hsm_type).stored(),
         states=frozenset({ClusterState.ACTIVE}),
         permissions=("cloudhsm:ModifyCluster",),
         preconditions=preconditions,

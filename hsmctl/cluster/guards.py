@@ -9,7 +9,7 @@ from dataclasses import replace
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.playbook import Reader
-from hsmctl.change.rules.impact import HoldTerms
+from hsmctl.change.rules.impact import GuardInputs, HoldTerms
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
@@ -40,11 +40,11 @@ class Guards(Service):
 
     def check_connected(self, cluster_id: str, host: str) -> Precondition:
         """Check that a host is connected to every HSM, for a change that is part of a step of another kind."""
-        inputs = {"cluster_id": cluster_id, "host": host}
+        inputs = GuardInputs(cluster_id=cluster_id, host=host).stored()
         guard = Precondition(key=SafetyCheck.CONNECTED, what="", holds=False, inputs=inputs)
         with self.open_readers() as readers:
             return readers[guard.key](guard, {})
 
     def _read_hold(self, guard: Precondition, results: StepResults) -> Precondition:
-        cluster_id = guard.inputs.get("cluster_id") or results["cluster_id"]
+        cluster_id = GuardInputs.of(guard.inputs).cluster_id or results["cluster_id"]
         return replace(self.check_hold(cluster_id, HoldTerms.of(guard.inputs).own_hold), inputs=guard.inputs)

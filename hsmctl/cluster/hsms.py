@@ -32,6 +32,7 @@ from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
 from hsmctl.cluster.rules.hsm_steps import (
+    AwaitedCounts,
     FinalSize,
     HsmCreation,
     HsmDeletion,
@@ -487,30 +488,29 @@ class Hsms(Service):
     def _wait_counts(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait until the HSMs' key counts agree, or until a replacement has caught up with the others.
 
-        The second case applies if the step has the input `replaced`, the id of the old HSM, whose count may differ. The
-        input `remaining` then has the ids of the HSMs that stay, separated by blanks, and any other HSM is the new one.
         The wait fails if there has been no new HSM for ten minutes.
         """
+        awaited = AwaitedCounts.of(step.inputs)
         last_seen = self.clock.monotonic()
 
         def compare() -> Precondition:
             nonlocal last_seen
             cluster = self.account.cluster(results["cluster_id"])
-            if "replaced" in step.inputs:
-                remaining = step.inputs["remaining"].split()
-                if {hsm.hsm_id for hsm in existing_hsms(cluster)} - {step.inputs["replaced"], *remaining}:
+            if awaited.replaced:
+                remaining = awaited.remaining or ()
+                if {hsm.hsm_id for hsm in existing_hsms(cluster)} - {awaited.replaced, *remaining}:
                     last_seen = self.clock.monotonic()
                 self._check_missing(cluster, "the new HSM", last_seen)
-                return self.use(SafetyChecks).caught_up(cluster, step.inputs["replaced"], remaining)
-            if step.inputs.get("allow_unequal"):
-                staying = tuple(hsm for hsm in cluster.hsms if hsm.hsm_id not in step.inputs["leaving"].split())
+                return self.use(SafetyChecks).caught_up(cluster, awaited.replaced, remaining)
+            if awaited.allow_unequal:
+                staying = tuple(hsm for hsm in cluster.hsms if hsm.hsm_id not in (awaited.leaving or ()))
                 cluster = replace(cluster, hsms=staying)
             return self.use(SafetyChecks).counts(cluster)
 
         try:
             yield from self._poll_until(compare, lambda counts: counts.holds, lambda counts: counts.why)
         except Unreachable as error:
-            if "replaced" not in step.inputs and "allow_unequal" not in step.inputs:
+            if not awaited.replaced and awaited.allow_unequal is None:
                 error.hint += f"; if only the old HSM differs, resume the operation with {UNCHECKED_WAIVER} REASON"
             raise
         return {}
@@ -644,8 +644,8 @@ def _other_hsm_error(deletion: HsmDeletion, new_ids: Sequence[str]) -> Operation
 
 def _with_leaving_hsms(step: Step, plan: Plan) -> Step:
     """Tell the wait for equal key counts which HSMs the plan deletes, in case it is resumed with --allow-unequal."""
-    leaving = " ".join(deletion.hsm for deletion in hsm_deletions(plan.steps))
-    return replace(step, inputs={**step.inputs, "leaving": leaving})
+    leaving = tuple(deletion.hsm for deletion in hsm_deletions(plan.steps))
+    return step.with_inputs(AwaitedCounts(leaving=leaving))
 
 
 def _awaited_ids(cluster: Cluster, zone: str, hsm_id: str) -> set[str]:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from hsmctl.base.settings.entries import CliMode
-from hsmctl.change.rules.precondition import BY_HAND, Precondition
+from hsmctl.change.rules.precondition import CheckMarks, Precondition
 from hsmctl.host.rules.cli_session_commands import NoSession, login_line, needs_session, token_line
 from hsmctl.host.rules.quorum import KEY_MANAGEMENT, approvals
 from hsmctl.host.rules.reported import ReportedKey
@@ -33,7 +33,12 @@ def session_obstacles(console: CliConsole, lines: Sequence[str]) -> tuple[Precon
         what = f"cloudhsm-cli on {console.host} has an interactive mode"
         return (
             Precondition(
-                what=what, problem=error.what, holds=False, why=error.why, fix=error.hint, inputs={BY_HAND: "yes"}
+                what=what,
+                problem=error.what,
+                holds=False,
+                why=error.why,
+                fix=error.hint,
+                inputs=CheckMarks(by_hand=True).stored(),
             ),
         )
     return ()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.command import Command
@@ -20,8 +20,10 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import FILE
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -47,7 +49,6 @@ from hsmctl.state.rules.initialization import ANCHOR
 SECOND_ADMIN = "admin2"
 _DIGEST_KEY = b"hsmctl activation"
 _PATH_IN_TEXT = re.compile(r" password in(?:to)? file (/.*)", re.DOTALL)
-_SINKS = ("sink", "admin_sink")
 
 
 class Activations(Service):
@@ -268,7 +269,14 @@ class Activations(Service):
 
 def _step_uses(step: Step, _: StepResults) -> Uses:
     """Return what a step depends on outside the plan: its password sinks, and the first client host."""
-    return replace(place_uses(*(step.inputs.get(name, "") for name in _SINKS)), settings=("first client",))
+    user = StepUser.of(step.inputs)
+    return replace(place_uses(user.sink, user.admin_sink), settings=("first client",))
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Sinks(Inputs):
+    sink: str | None
+    admin_sink: str | None
 
 
 def _make_sink_paths_absolute(step: Step, plan: Plan) -> Step:
@@ -281,8 +289,5 @@ def _make_sink_paths_absolute(step: Step, plan: Plan) -> Step:
         path = _PATH_IN_TEXT.search(planned_step.says)
         if path and planned_step.action == ClusterAction.WRITE_SECRET:
             absolute_sinks[SavedPassword.of(planned_step.inputs).sink] = f"file:{path[1]}"
-    inputs = dict(step.inputs)
-    for name in _SINKS:
-        if name in inputs and inputs[name] in absolute_sinks:
-            inputs[name] = absolute_sinks[inputs[name]]
-    return replace(step, inputs=inputs)
+    user = StepUser.of(step.inputs)
+    return step.with_inputs(_Sinks(sink=absolute_sinks.get(user.sink), admin_sink=absolute_sinks.get(user.admin_sink)))

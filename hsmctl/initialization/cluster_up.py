@@ -13,7 +13,7 @@ password yet. Neither is true of a restored cluster.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -48,7 +48,7 @@ from hsmctl.cluster.output_kinds import CA_FILE, CSR_FILE
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE
-from hsmctl.cluster.rules.initialization import expiry_warnings
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, expiry_warnings
 from hsmctl.cluster.rules.offline_ca import LaterOptions
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.safety_checks import Waivers
@@ -95,12 +95,8 @@ class UpRequest:
     hsms: int
     new: NewCluster
     """The settings for creating the cluster, and the backup to restore, if any."""
-    authority: Mapping[str, str] = field(default_factory=dict)
-    """The CA that the options select; empty if none was given. The key `ca` is its kind: `file`, `new` (the plan
-    creates it), `token`, `offline` or `context` (the lab's own). `certificate` is the path of the CA's certificate; for
-    an offline CA that path is under `anchor`."""
-    identity: Mapping[str, str] = field(default_factory=dict)
-    """The root certificates for verifying the hardware or, under `skip`, the reason not to verify it."""
+    authority: CaChoice = field(default_factory=CaChoice)
+    identity: HardwareCheck = field(default_factory=HardwareCheck)
     sink: str = ""
     """Where the first admin's password is saved; empty to use the context's setting."""
     second_admin: str = "admin2"
@@ -129,7 +125,7 @@ class UpRequest:
             f"new=NewCluster(subnets={new.subnets!r}, hsm_type={new.hsm_type!r}, mode={new.mode!r}, "
             f"network_type={new.network_type!r}, retention_days={new.retention_days!r}, tags={new.tags!r}, "
             f"backup={new.backup!r}), "
-            f"authority={self.authority!r}, identity={self.identity!r}, sink={self.sink!r}, "
+            f"authority={self.authority.stored()!r}, identity={self.identity.stored()!r}, sink={self.sink!r}, "
             f"second_admin={self.second_admin!r}, second_sink={self.second_sink!r}, peers={self.peers!r}, "
             f"csr_out={self.csr_out!r}, switch_client={self.switch_client!r}, waivers={{{waivers}}})"
         )
@@ -252,7 +248,7 @@ class ClusterUp(Service):
         )
         confirmed_by = request.name if plan.steps else ""
         reasons = {SWITCH_CLIENT: request.switch_client, ALLOW_UNREACHABLE: request.allow_unreachable}
-        authority = request.authority if self._is_chosen_ca(request, anchor) else {}
+        authority = request.authority if self._is_chosen_ca(request, anchor) else CaChoice()
         settings = self.use(NewClusterSettings).missing_settings(
             cluster, authority=authority, hosts=hosts.to_list, inherited=inherited
         )
@@ -347,7 +343,7 @@ class ClusterUp(Service):
         a place from either, because only then is that admin created.
         """
         passwords = self.use(Passwords)
-        later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.get("anchor"))
+        later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.anchor or None)
         if request.sink:
             later = replace(later, sink=passwords.place(FIRST_ADMIN, request.sink, cluster))
         if second_sink := passwords.place(request.second_admin, request.second_sink, cluster):
@@ -500,11 +496,11 @@ class ClusterUp(Service):
         if self._signed_by(cluster):
             stored_anchor = self.connection.initializations.document(cluster.cluster_id, ANCHOR)
         if needs_signature(cluster):
-            if not choice:
+            if choice.ca is None:
                 raise UsageError("no CA given", "a CA is needed to sign the CSR", _CA_HINT)
             if stored_anchor:
                 return stored_anchor
-            if choice["ca"] == "new":
+            if choice.ca is CaKind.NEW:
                 return None
             return authorities.open(choice).certificate()
         candidates = (
@@ -530,8 +526,8 @@ class ClusterUp(Service):
         choice = request.authority
         if anchor is None:
             return True
-        if choice.get("ca") == "new" and Path(choice["certificate"]).exists():  # an earlier run has created it
-            choice = {**choice, "ca": "file"}
+        if choice.ca is CaKind.NEW and Path(choice.certificate).exists():  # an earlier run has created it
+            choice = replace(choice, ca=CaKind.FILE)
         chosen_certificate = self.use(NamedAuthorities).known_certificate(choice)
         return chosen_certificate is not None and chosen_certificate.split() == anchor.split()
 
@@ -748,7 +744,7 @@ class ClusterUp(Service):
                 yield from expiry_warnings(self.use(CertificateChecker).describe(anchor).expires, self.clock.now())
             else:
                 yield "the plan creates the CA, so its fingerprint is not known yet; keep its key offline afterwards"
-            if "skip" in request.identity:
+            if request.identity.skip:
                 yield "the hardware is not verified: the cluster stays marked UNVERIFIED"
         if needs_activation(cluster) and all(user.role is not Role.ADMIN for user in target.users):
             in_window = "the form can add a second admin"
@@ -823,7 +819,7 @@ def _cluster_checks(cluster: Cluster, new: NewCluster) -> Iterator[Precondition]
 
 def _ca_file(request: UpRequest) -> str:
     """Return the file with the CA's certificate that the options name."""
-    return request.authority.get("anchor") or request.authority["certificate"]
+    return request.authority.anchor or request.authority.certificate
 
 
 def _ca_key(pem: str) -> object:

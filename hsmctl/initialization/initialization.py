@@ -5,9 +5,6 @@ has the code that performs each step. The progress and the certificates are stor
 command can continue; each event is also written to the journal and to a readable transcript.
 
 The stored digests are compared with the cluster's current CSR, which changes if the first HSM is replaced.
-
-`choice` is a mapping that selects the customer CA, and the "anchor" is that CA's certificate. For an offline CA, the
-key `signed` names the file with the certificate that it issued, and `sign` only reads that file.
 """
 
 from __future__ import annotations
@@ -35,6 +32,9 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import add_steps, check_created
 from hsmctl.cluster.rules.initialization import (
+    CaChoice,
+    CaKind,
+    HardwareCheck,
     InitializationStatus,
     Submission,
     certificate_warnings,
@@ -112,8 +112,8 @@ class Initializations(Service):
             Initialization(cluster_id=cluster_id, csr_sha256=csr_sha256), "csr fetched", csr_sha256=csr_sha256
         )
 
-    def verify(self, cluster: Cluster, roots: Mapping[str, str], skip: str = "") -> Initialization:
-        """Verify the hardware against both root certificates; `skip` is a reason to accept it without verification.
+    def verify(self, cluster: Cluster, identity: HardwareCheck) -> Initialization:
+        """Verify the hardware against both root certificates, or record the reason for skipping that.
 
         Raises:
             Denied: a certificate is expired or was not issued by its issuer, or the CSR has another key.
@@ -121,10 +121,10 @@ class Initializations(Service):
             UsageError: no root certificates are given.
         """
         initialization = self.fetch(cluster)
-        if skip:
+        if skip := identity.skip:
             updated = replace(initialization, verified_sha256=initialization.csr_sha256, unverified=skip, statements=())
             return self._save_progress(updated, "identity UNVERIFIED", reason=skip)
-        verifier = self.use(HardwareRoots).verifier(roots)
+        verifier = self.use(HardwareRoots).verifier(identity)
         if verifier is None:
             hint = SET_HARDWARE_ROOTS
             raise UsageError("hardware not verified", "no root certificates", hint)
@@ -135,7 +135,7 @@ class Initializations(Service):
         )
         return self._save_progress(updated, "identity verified", statements=statements)
 
-    def sign(self, cluster: Cluster, choice: Mapping[str, str]) -> Initialization:
+    def sign(self, cluster: Cluster, choice: CaChoice) -> Initialization:
         """Sign the CSR with the chosen CA, or take the certificate that an offline CA signed.
 
         Raises:
@@ -153,7 +153,7 @@ class Initializations(Service):
                 f"the hardware of {cluster_id} is not verified", "", Command("cluster init verify", cluster=cluster_id)
             )
         csr = cluster.certificates.csr or ""
-        if choice.get("ca") == "new":
+        if choice.ca is CaKind.NEW:
             unfinished_ca = self._store.document(cluster_id, NEW_CA)
             self.use(NamedAuthorities).create(
                 choice, unfinished_ca, lambda pem: self._store.keep(cluster_id, {NEW_CA: pem})
@@ -188,11 +188,11 @@ class Initializations(Service):
         steps = (submit_step(submission), wait_cluster_step("initialized"))
         anchor = self._require_document(cluster.cluster_id, ANCHOR)
         proofs = Proofs(self._ca_to_confirm(anchor), self._expiry_warnings(anchor))
-        return self._build_plan(cluster, steps, proofs + self.certificate_proofs(cluster, {}), allow_unreachable)
+        return self._build_plan(
+            cluster, steps, proofs + self.certificate_proofs(cluster, CaChoice()), allow_unreachable
+        )
 
-    def plan(
-        self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], allow_unreachable: str = ""
-    ) -> Plan:
+    def plan(self, cluster: Cluster, choice: CaChoice, identity: HardwareCheck, allow_unreachable: str = "") -> Plan:
         """Plan all remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
         A cluster without HSMs first gets one, because the CSR comes from it. In that case the CA and the root
@@ -202,9 +202,6 @@ class Initializations(Service):
         Raises Conflict if the cluster is not UNINITIALIZED.
 
         Args:
-            choice: The CA, as the module's docstring describes it.
-            identity: How to verify the hardware. `aws_root` and `manufacturer_root` are the paths of the root
-                certificates, by default those of the settings; `skip` is instead a reason not to verify.
             allow_unreachable: A reason to waive the checks of the client host; empty to enforce them.
         """
         if cluster.state is not ClusterState.UNINITIALIZED:
@@ -228,7 +225,7 @@ class Initializations(Service):
             wait_cluster_step("initialized"),
         )
         warnings = []
-        if "skip" in identity:
+        if identity.skip:
             warnings.append("the hardware is not verified: the cluster stays marked UNVERIFIED")
         warnings += self._expiry_warnings(anchor)
         signer = self._store.load(cluster.cluster_id).signed_by
@@ -238,9 +235,7 @@ class Initializations(Service):
         proofs = Proofs(self._ca_to_confirm(anchor), tuple(warnings)) + self.certificate_proofs(cluster, choice)
         return self._build_plan(cluster, steps, proofs, allow_unreachable)
 
-    def check_may_sign(
-        self, cluster: Cluster, choice: Mapping[str, str], identity: Mapping[str, str], anchor: str | None
-    ) -> None:
+    def check_may_sign(self, cluster: Cluster, choice: CaChoice, identity: HardwareCheck, anchor: str | None) -> None:
         """Refuse what would stop the verification or the signature, as far as that is known without a secret.
 
         Raises:
@@ -251,15 +246,15 @@ class Initializations(Service):
             check_not_hardware(anchor, cluster.certificates)
             self._certificates.check_anchor(anchor, self.clock.now())
         has_made_ca = cluster.cluster_id and self._store.document(cluster.cluster_id, NEW_CA)
-        if choice.get("ca") == "new" and not has_made_ca:
-            check_outputs((Path(choice["key"]), NEW_CA_KEY))
-        if "skip" not in identity:
+        if choice.ca is CaKind.NEW and not has_made_ca:
+            check_outputs((Path(choice.key), NEW_CA_KEY))
+        if not identity.skip:
             verifier = self.use(HardwareRoots).verifier(identity)
             if verifier is None:
                 raise UsageError("the hardware cannot be verified", "no root certificates", SET_HARDWARE_ROOTS)
             verifier.check_roots()
 
-    def certificate_proofs(self, cluster: Cluster, choice: Mapping[str, str]) -> Proofs:
+    def certificate_proofs(self, cluster: Cluster, choice: CaChoice) -> Proofs:
         """Return a passed check that describes the certificate to submit, and warnings about its expiry.
 
         The certificate is the stored one, or else that of an offline CA. The result is empty if there is none yet.
@@ -273,7 +268,7 @@ class Initializations(Service):
         if self._store.load(cluster_id).signed_sha256 and not self.is_signed_anew(cluster_id, choice):
             signed = self._require_document(cluster_id, SIGNED)
             anchor = self._require_document(cluster_id, ANCHOR)
-        elif "signed" in choice:
+        elif choice.signed:
             authority = self.use(NamedAuthorities).open(choice)
             signed = authority.sign(csr)
             anchor = authority.certificate()
@@ -289,12 +284,12 @@ class Initializations(Service):
         anchor_expires = self._certificates.describe(anchor).expires
         return Proofs((certificate_check,), certificate_warnings(certificate.expires, anchor_expires, self.clock.now()))
 
-    def is_signed_anew(self, cluster_id: str, choice: Mapping[str, str]) -> bool:
+    def is_signed_anew(self, cluster_id: str, choice: CaChoice) -> bool:
         """Return whether `choice` has a different certificate from the same offline CA as the stored one.
 
         The operator may have had the CSR signed again, for example with a longer validity.
         """
-        if "signed" not in choice:
+        if not choice.signed:
             return False
         initialization = self._store.load(cluster_id)
         authority = self.use(NamedAuthorities).open(choice)
@@ -311,7 +306,7 @@ class Initializations(Service):
             ClusterAction.CHECK_CA: Runner(
                 self._run_check_ca,
                 uses=lambda step, _: sign_uses(step),
-                secrets=lambda step, _: self.use(NamedAuthorities).secrets(step.inputs),
+                secrets=lambda step, _: self.use(NamedAuthorities).secrets(CaChoice.of(step.inputs)),
                 impact=Impact.NONE,
             ),
             ClusterAction.WAIT_CSR: Runner(self._run_fetch, impact=Impact.NONE),
@@ -380,7 +375,7 @@ class Initializations(Service):
 
     def _run_check_ca(self, step: Step, _: StepResults) -> Wait[StepResults]:
         yield "opening the CA"
-        self.use(NamedAuthorities).check_usable(step.inputs)
+        self.use(NamedAuthorities).check_usable(CaChoice.of(step.inputs))
         return {}
 
     def _run_fetch(self, _: Step, results: StepResults) -> Wait[StepResults]:
@@ -401,7 +396,7 @@ class Initializations(Service):
 
     def _run_verify(self, step: Step, results: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(results["cluster_id"])
-        initialization = self.verify(cluster, step.inputs, step.inputs.get("skip", ""))
+        initialization = self.verify(cluster, HardwareCheck.of(step.inputs))
         yield from initialization.statements
         identity = "UNVERIFIED" if initialization.unverified else "verified"
         return {"identity": identity}
@@ -417,19 +412,19 @@ class Initializations(Service):
         """Yield the secrets that the signing step may prompt for; none if a stored signature will be used."""
         cluster_id = operation.found.get("cluster_id", "")
         is_signed = cluster_id and self._store.load(cluster_id).signed_csr_sha256
-        if not is_signed or self.is_signed_anew(cluster_id, step.inputs):
-            yield from self.use(NamedAuthorities).secrets(step.inputs)
+        if not is_signed or self.is_signed_anew(cluster_id, CaChoice.of(step.inputs)):
+            yield from self.use(NamedAuthorities).secrets(CaChoice.of(step.inputs))
 
     def _run_sign(self, step: Step, results: StepResults) -> Wait[StepResults]:
         cluster = self.account.cluster(results["cluster_id"])
         initialization = self._store.load(cluster.cluster_id)
         is_signed = initialization.signed_csr_sha256 == self._csr_sha256(cluster)
-        if is_signed and not self.is_signed_anew(cluster.cluster_id, step.inputs):
+        if is_signed and not self.is_signed_anew(cluster.cluster_id, CaChoice.of(step.inputs)):
             # Use the stored signature: signing again would make another certificate for the same key.
             yield f"the CSR is already signed by {initialization.signed_by}"
         else:
             yield "signing"
-            initialization = self.sign(cluster, step.inputs)
+            initialization = self.sign(cluster, CaChoice.of(step.inputs))
         return {"signed_sha256": initialization.signed_sha256, "anchor_sha256": initialization.anchor_sha256}
 
     def _run_submit(self, step: Step, results: StepResults) -> Wait[StepResults]:
@@ -442,10 +437,10 @@ class Initializations(Service):
         cluster = self.account.cluster(results["cluster_id"])
         self._check_may_submit(cluster)
         cluster_id = cluster.cluster_id
-        check_same_ca(self._store.load(cluster_id), {**step.inputs, **results}.get("anchor_sha256"))
+        submission = Submission.of(step.inputs)
+        check_same_ca(self._store.load(cluster_id), results.get("anchor_sha256", submission.anchor_sha256))
         signed = self._require_document(cluster_id, SIGNED)
         anchor = self._require_document(cluster_id, ANCHOR)
-        submission = Submission.of(step.inputs)
         if submission.host and not submission.waived:
             yield from self.use(HostProofs).check_port(submission.host, cluster)
         yield "calling InitializeCluster"

@@ -23,6 +23,7 @@ from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.playbook import Run
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.rules.backup import aws_delete_command
 from hsmctl.cluster.rules.cluster_steps import DeletedCluster
 from hsmctl.cluster.rules.source_backups import SourceBackups
@@ -128,8 +129,7 @@ class Leftovers(Service):
     def _users_by_password_place(self, cluster: Cluster) -> dict[str, str]:
         """Return the users by the places of their passwords, from the context and from earlier operations.
 
-        A step that saved a password has the place in its input `sink`, and the user in `name` or `user`. Passwords that
-        are typed (an empty place), or come from a source such as a command (`FROM_CONTEXT`), are left out.
+        Passwords that are typed, or come from a source such as a command, are left out.
         """
         context = self.connection.context_of(cluster)
         sources = sources_by_user(context.user, context)
@@ -138,10 +138,10 @@ class Leftovers(Service):
             if operation.target != cluster.cluster_id:
                 continue
             for record in operation.steps:
-                inputs = record.step.inputs
-                user = inputs.get("name") or inputs.get("user")
-                if user and ":" in inputs.get("sink", ""):
-                    users_by_place.setdefault(inputs["sink"], user)
+                inputs = StepUser.of(record.step.inputs)
+                user = inputs.name or inputs.user
+                if user and ":" in inputs.sink:
+                    users_by_place.setdefault(inputs.sink, user)
         return {place: user for place, user in users_by_place.items() if place not in ("", FROM_CONTEXT)}
 
     def _find_security_group_rules(self, cluster: Cluster) -> Iterator[str]:

@@ -8,7 +8,7 @@ has is never replaced.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import new_section, own_section
@@ -19,6 +19,7 @@ from hsmctl.base.settings.hints import ClusterSection, password_key
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.uses import is_lasting
+from hsmctl.cluster.rules.initialization import CaChoice
 from hsmctl.connection import Service
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.places import sources_by_user
@@ -31,22 +32,21 @@ class NewClusterSettings(Service):
         self,
         cluster: Cluster,
         *,
-        authority: Mapping[str, str],
+        authority: CaChoice,
         hosts: Sequence[str] = (),
         inherited: NewSettings | None = None,
     ) -> NewSettings | None:
         """Return the settings to add for the cluster; None if there are none.
 
         Args:
-            authority: The selected CA. Its certificate file, under `certificate` or for an offline CA `anchor`, becomes
-                `customer_ca` if that is not set and the path means the same file in a later process (`is_lasting`),
-                unlike /dev/stdin.
+            authority: Its certificate file becomes `customer_ca` if that is not set, and the path means the same file
+                in a later process, unlike /dev/stdin.
             hosts: The client hosts that the cluster's section must list; empty if it needs no list.
             inherited: The result of `inherited_settings`, which is included.
         """
         values = dict(inherited.values) if inherited else {}
         descriptions = [inherited.about] if inherited else []
-        ca_file = authority.get("certificate") or authority.get("anchor")
+        ca_file = authority.certificate or authority.anchor
         if ca_file and is_lasting(ca_file) and self.connection.context_of(cluster).customer_ca is None:
             values["customer_ca"] = ca_file
             descriptions.append("the cluster's CA")

@@ -30,6 +30,7 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.shared_inputs import StepAccess, StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.clusters import Clusters
@@ -192,7 +193,9 @@ class UpSteps(Service):
         cluster = operation.found.get("cluster_id") or step_tags(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
         context = connection.context_of(cluster)
-        new_users = [record.step.inputs["name"] for record in operation.left if record.step.action == UpAction.ADD_USER]
+        new_users = [
+            StepUser.of(record.step.inputs).name for record in operation.left if record.step.action == UpAction.ADD_USER
+        ]
         login = connection.logins.find(cluster)
         if login.is_named and not login.is_stored and context.user.lower() not in new_users:
             yield StepSecret(read=partial(connection.logins.get, cluster))
@@ -455,8 +458,8 @@ def _is_settled(cluster: Cluster) -> bool:
 
 def _step_uses(step: Step, _: StepResults) -> Uses:
     """Return the files, password sinks and client host that a step depends on."""
-    host = step.inputs.get("host", "")
-    csr_out = step.inputs.get("csr_out", "")
-    sinks = (step.inputs.get("sink", ""), step.inputs.get("admin_sink", ""))
-    sink_uses = place_uses(*sinks)
+    host = StepAccess.of(step.inputs).host
+    csr_out = Ending.of(step.inputs).csr_out
+    user = StepUser.of(step.inputs)
+    sink_uses = place_uses(user.sink, user.admin_sink)
     return replace(sink_uses, files=(*sink_uses.files, csr_out), clients=(host,))

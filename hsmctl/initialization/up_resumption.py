@@ -18,6 +18,7 @@ from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import ClusterCreation, NewCluster, step_tags
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.cluster.rules.initialization import CaChoice
 from hsmctl.cluster.rules.takeover import leaves_open_to_takeover
 from hsmctl.connection import Service
 from hsmctl.initialization.cluster_up import ClusterUp, UpRequest
@@ -174,8 +175,8 @@ class UpResumption(Service):
 
     def _is_signed_anew(self, operation: Operation, cluster: Cluster) -> bool:
         """Return whether the signing step's offline CA has issued another certificate than the stored one."""
-        choices = (step.inputs for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
-        return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, {}))
+        choices = (CaChoice.of(step.inputs) for step in operation.plan.steps if step.action == ClusterAction.SIGN_CSR)
+        return self.use(Initializations).is_signed_anew(cluster.cluster_id, next(choices, CaChoice()))
 
     def _current_or_planned_cluster(self, operation: Operation) -> Cluster | None:
         """Return the operation's cluster, or a placeholder if it is still to be created.

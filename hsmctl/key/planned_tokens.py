@@ -6,11 +6,6 @@ token through this file, which compares that identity first.
 
 The *permanent* identity is the token's cluster id, or else its serial number, or else its name. A name proves nothing
 here, so the *exact* identity has a digest of the token's address in its stead, and is otherwise the same.
-
-A step's inputs are strings, which `TokenInputs` reads and writes. The token's name is under `on`; a step that copies a
-key has two tokens, under `from` and `to`. Beside the name, `on_token` is the exact identity, `on_user` the user who
-logged in, `on_chosen_user` a crypto user that the command named, and `on_client` the value of --client. Steps that
-change attributes also have the permanent identity, under `place`.
 """
 
 from __future__ import annotations
@@ -24,12 +19,11 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
-from hsmctl.key.rules.change_steps import TokenInputs
+from hsmctl.key.rules.change_steps import ChangeInputs, TokenInputs
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.rules.replica import CLI_ADDRESS, Replica
 from hsmctl.token.token_opener import exact_identity, permanent_identity
 
-_ENDS = ("on", "from", "to")
 _RESUME_HINT = "resume it with the context and configuration with which it was started, or abandon it"
 
 
@@ -38,12 +32,8 @@ def token_uses(step: Step, _: StepResults) -> Uses:
 
     The token's identity alone is not enough, because cloned clusters have the same serial number.
     """
-    tokens = tuple(step.inputs.get(end, "") for end in _ENDS)
-    return Uses(tokens=tokens, clients=tuple(_named_host(step, end) for end in _ENDS))
-
-
-def _named_host(step: Step, end: str) -> str:
-    return step.inputs.get(f"{end}_client", "")
+    tokens = TokenInputs.all_of(step.inputs)
+    return Uses(tokens=tuple(token.name for token in tokens), clients=tuple(token.client or "" for token in tokens))
 
 
 class PlannedTokens(Service):
@@ -71,10 +61,10 @@ class PlannedTokens(Service):
     def use_planned_host(self, plan: Plan) -> None:
         """Send the work of this connection through the client host that was named when the plan was made."""
         for step in plan.steps:
-            for end in _ENDS:
-                cluster_id = step.inputs.get(f"{end}_cluster", plan.cluster_id)
-                if cluster_id and (client := _named_host(step, end)):
-                    self.connection.use_host(cluster_id, client)
+            for token in TokenInputs.all_of(step.inputs):
+                cluster_id = plan.cluster_id if token.cluster is None else token.cluster
+                if cluster_id and token.client:
+                    self.connection.use_host(cluster_id, token.client)
 
     def title(self, text: str, replica: Replica) -> str:
         """Return `text` as a plan's title, with "as USER" added if another than the configured user logs in."""
@@ -118,7 +108,7 @@ class PlannedTokens(Service):
         ):
             # Plans of earlier versions have the permanent identity, or only the name.
             exact = TokenInputs.at(inputs, end).token
-            permanent = inputs.get("place")
+            permanent = ChangeInputs.of(inputs).place
             for planned, read_identity in ((exact, exact_identity), (permanent, permanent_identity)):
                 if planned is None:
                     continue

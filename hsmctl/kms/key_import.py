@@ -28,10 +28,10 @@ from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD
 from hsmctl.kms.io.keys import AwsKmsKeys, ImportParameters
-from hsmctl.kms.keys import KEY_ID, KmsKeyInputs, KmsKeys, check_state, key_id_of, wait_step
+from hsmctl.kms.keys import KEY_ID, KmsKeys, check_state, key_id_of, wait_step
 from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.kms.rules.importable import can_be_wrapped, check_expiry, key_spec, key_usage
-from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
+from hsmctl.kms.rules.key import SYMMETRIC, KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.kms.stores import repeat
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import pair_of

@@ -30,7 +30,7 @@ from hsmctl.connection import Service
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.actions import KmsAction
-from hsmctl.kms.rules.key import KmsKey, KmsKeyState, KmsOrigin, NewKmsKey
+from hsmctl.kms.rules.key import KmsKey, KmsKeyInputs, KmsKeyState, KmsOrigin, NewKmsKey
 from hsmctl.kms.rules.preflight import hsms_in_zones
 from hsmctl.kms.rules.store import CONNECTED, has_state
 from hsmctl.kms.rules.usage import check_not_recently_used
@@ -46,14 +46,6 @@ _VISIBILITY_TIMEOUT = timedelta(minutes=5)
 """How long to wait until KMS shows a change; its answers are eventually consistent."""
 _STALE_REFUSAL_TIMEOUT = timedelta(seconds=20)
 """How long a refusal is retried for an existing key, whose state an earlier command may just have changed."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class KmsKeyInputs(Inputs):
-    """The stored input that names the KMS key of a step or a precondition."""
-
-    kms_key_id: str | None = None
-    """The key's id or ARN; None if an earlier step creates the key."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -253,7 +245,7 @@ class KmsKeys(Service):
         return self.use(AwsKmsKeys)
 
     def _single_step_plan(self, key: KmsKey, step: Step, *warnings: str) -> Plan:
-        step_with_key = replace(step, inputs={**step.inputs, **KmsKeyInputs(kms_key_id=key.arn).stored()})
+        step_with_key = step.with_inputs(KmsKeyInputs(kms_key_id=key.arn))
         return self.connection.plan("kms", step.says, None, (step_with_key,), subject=key.key_id, warnings=warnings)
 
     def _recheck_unusable(self, before: Precondition, _: StepResults) -> Precondition:

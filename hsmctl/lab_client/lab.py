@@ -29,6 +29,7 @@ from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import Role
 from hsmctl.initialization.rules.activation_steps import FIRST_ADMIN
@@ -267,7 +268,7 @@ def _plan_lab_cluster(connection: Connection, cluster: Cluster | None, status: L
         new=NewCluster(
             subnets=tuple(subnets.values()), hsm_type=options.hsm_type, mode=options.mode, tags={"Name": _CLUSTER_NAME}
         ),
-        authority={"ca": "context"},
+        authority=CaChoice(ca=CaKind.CONTEXT),
         authority_words="the lab's CA",
         admin=PlannedUser(name=FIRST_ADMIN, role=Role.ADMIN, sink=admin_password_sink),
         client=ClientInputs(host=""),

@@ -16,6 +16,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import REPLACED_SUFFIX, Source, SourceKind
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationState
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.summary import PASSWORD_ACTIONS
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import ADMIN_NAME
@@ -64,30 +65,19 @@ class ReplacedPasswords(Service):
                 )
 
     def last_change(self, cluster_id: str, user: str) -> LastChange | None:
-        """Return the last time that hsmctl set this user's password; None if the journal has no such step.
-
-        Operations are searched from the newest. A step counts if it sets the password of this user (the input `name`)
-        on this cluster, and has or may have taken effect (`record.changed`). A step with the input `current` does not
-        count: it only gives further HSMs a user with the existing password.
-
-        The input `sink` is the place of the new password, and `old_source` that of the old one. The input `rotate`
-        marks a rotation, in which the new password waits beside `sink` until a later step moves it there. It is
-        therefore still pending while `operation.left`, the unfinished steps, has a step of the rotation. The operation
-        is named for resuming only if it is open, and the password is pending or the step itself is unfinished.
-        """
+        """Return the last time that hsmctl set this user's password; None if the journal has no such step."""
         for operation in reversed(self.connection.operations.current()):
             for record in operation.steps:
-                inputs = record.step.inputs
-                sets_password = record.changed and record.step.action in PASSWORD_ACTIONS and "current" not in inputs
-                if not sets_password or operation.target != cluster_id or inputs.get("name") != user:
+                inputs = StepUser.of(record.step.inputs)
+                sets_password = record.changed and record.step.action in PASSWORD_ACTIONS and not inputs.current
+                if not sets_password or operation.target != cluster_id or inputs.name != user:
                     continue
-                is_rotation = "rotate" in inputs
-                is_pending = is_rotation and any("rotate" in left.step.inputs for left in operation.left)
+                is_pending = inputs.rotate and any(StepUser.of(left.step.inputs).rotate for left in operation.left)
                 is_open = operation.state is OperationState.OPEN and (is_pending or record in operation.left)
                 return LastChange(
                     at=operation.updated_at or operation.plan.made_at,
-                    place=real_place(inputs.get("sink", "")),
-                    left_in="" if is_rotation else real_place(inputs.get("old_source", "")),
+                    place=real_place(inputs.sink),
+                    left_in="" if inputs.rotate else real_place(inputs.old_source),
                     open_operation=operation.operation_id if is_open else "",
                     is_pending=is_pending,
                 )
@@ -100,7 +90,7 @@ class ReplacedPasswords(Service):
             if backup.created is None or operation.updated_at is None or operation.updated_at < backup.created:
                 continue
             steps = (record.step for record in operation.steps if record.changed)
-            changes += [OldPassword.of(step.inputs) for step in steps if step.inputs.get("old_source")]
+            changes += [OldPassword.of(step.inputs) for step in steps if StepUser.of(step.inputs).old_source]
         return changes
 
     def _admin_source(self, cluster_id: str) -> str:

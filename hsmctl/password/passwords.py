@@ -24,6 +24,7 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, a
 from hsmctl.base.settings.clusters import PLACEHOLDER, cluster_folder_roots, placeholder_value
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Effect
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
@@ -244,8 +245,8 @@ class Passwords(Service):
 def _has_set(operation: Operation, place: str, home: SecretLocation) -> bool:
     """Return whether a completed step of the operation, other than a wait, has this place as its sink."""
     changes = (record for record in operation.steps if record.step.effect is not Effect.WAIT)
-    sinks = (record.step.inputs.get("sink") for record in changes if record.state is StepState.DONE)
-    return any(is_same_place(sink, home, place, home) for sink in sinks if sink is not None)
+    sinks = (StepUser.of(record.step.inputs).sink for record in changes if record.state is StepState.DONE)
+    return any(is_same_place(sink, home, place, home) for sink in sinks if sink)
 
 
 def check_settable(password: Secret, where: str) -> None:

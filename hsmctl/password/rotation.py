@@ -22,6 +22,7 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.polling import Wait
 from hsmctl.base.secret import REPLACED_SUFFIX, Secret
 from hsmctl.change.rules.operation import OperationFailed, OperationState, StepRecord
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.connection import Service
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password
@@ -46,11 +47,9 @@ class PasswordRotation(Service):
             # A refused operation failed before it changed anything. `found` holds the results of its steps.
             if operation.state is not OperationState.REFUSED or KEPT_IN not in operation.found:
                 continue
-            inputs = operation.plan.steps[0].inputs
-            suffix = inputs.get("copy_suffix")
-            # The input `sink` is the place that the operation was to change; `word` is this store's place, in that
-            # form.
-            if not suffix or inputs.get("sink") != storage.word:
+            inputs = StepUser.of(operation.plan.steps[0].inputs)
+            suffix = inputs.copy_suffix
+            if not suffix or inputs.sink != storage.word:
                 continue
             with suppress(Denied):  # IAM may forbid copies; that change has then kept a version instead
                 copied_password = storage.copy(suffix).read()

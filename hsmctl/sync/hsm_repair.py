@@ -20,10 +20,10 @@ from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.impact import HoldTerms, Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.rules.precondition import WAITS_FOR
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -208,8 +208,7 @@ class HsmRepairs(Service):
         settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
         if _being_created(faulty):
             settled = settled.postponed("the HSM is not deleted")
-        waiting = {AWAITS_COUNTS: "", WAITS_FOR: "the key check"}
-        last_copy = replace(last_copy, inputs={**last_copy.inputs, **waiting})
+        last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
         says = f"check that the other HSMs have every key, then delete {hsm.hsm_id}"
         return replace(delete, says=says, inputs={**delete.inputs, **hold_terms.stored()}), wait_gone

@@ -27,6 +27,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import clip_long_words
 from hsmctl.change.rules.operation import Operation, StepState, new_operation
 from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.shared_inputs import StepAccess
 from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.background.background_threads import call
@@ -150,7 +151,7 @@ async def confirm_and_apply(
     # The playbook carries out the steps. Nothing runs until this coroutine is awaited.
     change = session.apply(confirmed_plan, review.secrets.playbook)
     is_a_fix = any(isinstance(open_screen, ConfirmWindow) for open_screen in screen.app.screen_stack)
-    if any(step.inputs.get("bundle") for step in confirmed_plan.steps):
+    if any(StepAccess.of(step.inputs).bundle for step in confirmed_plan.steps):
         await _wait_for_approvals(screen, window, confirmed_plan, change)
     elif confirmed_plan.noun == "key" and not is_a_fix:
         await _wait_for_result(screen.hsmctl_app, window, change)

@@ -18,8 +18,9 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, list_names, pluralize
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_rows import PlanRow
+from hsmctl.change.rules.shared_inputs import StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.change_steps import KeyAction, StepKeyName
 from hsmctl.screens.state.facts.step_counter import numbered_rows
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.plan_wording import HSM_CHANGES, PlanWording
@@ -151,16 +152,16 @@ def final_summary_lines(steps: Sequence[Step], width: int) -> Iterable[Spans]:
 def deleted_item_name(step: Step) -> str:
     """Return the id or name of what a step deletes; empty if it concerns the whole target.
 
-    Copying a key counts too, because exporting a secret cannot be undone either. A step's `inputs` are strings. They
-    hold a key's label in hexadecimal, and a key without a label is named by its id.
+    Copying a key counts too, because exporting a secret cannot be undone either.
     """
     match step.action:
         case ClusterAction.DELETE_HSM:
-            return step.inputs.get("hsm", "")
+            return StepHsm.of(step.inputs).hsm
         case AccessAction.DELETE_USER:
-            return step.inputs.get("name", "")
+            return StepUser.of(step.inputs).name
         case KeyAction.DELETE_KEY | KeyAction.COPY_KEY:
-            return bytes.fromhex(step.inputs.get("label", "")).decode(errors="replace") or step.inputs.get("id", "")
+            key = StepKeyName.of(step.inputs)
+            return bytes.fromhex(key.label).decode(errors="replace") or key.id
     return ""
 
 
@@ -207,11 +208,11 @@ def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
     # `HSM_CHANGES` gives +1 or -1 for a step. Consecutive additions, or deletions, make one jump.
     for change, run in groupby(HSM_CHANGES[step.action] for step in plan.steps if step.action in HSM_CHANGES):
         counts.append(counts[-1] + change * len(list(run)))
-    deleted_ids = {step.inputs.get("hsm") for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
+    deleted_ids = {StepHsm.of(step.inputs).hsm for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
     if len(counts) > 1 and plan.noun in ("cluster", "hsm"):
         yield "HSMs", " → ".join(map(str, counts))
         addresses = ", ".join(hsm.address for hsm in cluster.hsms if hsm.hsm_id in deleted_ids and hsm.address)
-        reused = any(step.inputs.get("address") for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
+        reused = any(StepHsm.of(step.inputs).address for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
         if addresses:
             fate = "used again" if reused else "released"
             yield "IP address", f"{addresses} is {fate}"

@@ -17,6 +17,7 @@ from keyring.backend import KeyringBackend
 from hsmctl.base.errors import Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, parse_source, read_secret, redact
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.initialization.io.ca_choice import make_passphrase_reader
 
 VALUE = "correct horse"
@@ -274,7 +275,7 @@ def test_an_entered_secret_is_kept_until_it_is_forgotten() -> None:
 def test_the_passphrase_of_a_new_key_is_typed_twice(tmp_path: Path) -> None:
     typed = ["right", "rigth", "right", "right", "right"]
     read = make_passphrase_reader(lambda _: Secret(typed.pop(0)))
-    new = {"ca": "new", "key": str(tmp_path / "ca.key")}
+    new = CaChoice(ca=CaKind.NEW, key=str(tmp_path / "ca.key"))
     with pytest.raises(UsageError, match="the two entries do not match"):
         read(new)
     assert read(new) == Secret("right")

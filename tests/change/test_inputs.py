@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 
 import pytest
 
+from hsmctl.access.password_change import RotationInputs
+from hsmctl.access.user_inputs import CreationInputs
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect
+from hsmctl.change.rules.precondition import CheckMarks
+from hsmctl.change.rules.shared_inputs import StepAccess, StepDrill, StepHsm, StepUser
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
+from hsmctl.host.approval import AdminAccess
+from hsmctl.initialization.rules.activation_steps import NewAdmin
+from hsmctl.password.history import OldPassword
+from hsmctl.recovery.rules.drill_steps import DrillAdmissionInputs, DrillInputs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,3 +44,28 @@ def test_older_and_newer_plans_are_read():
 def test_a_damaged_step_is_refused_with_its_cause(stored, why):
     with pytest.raises(Conflict, match=why):
         Sample.of(stored)
+
+
+def test_a_flag_is_stored_only_if_it_is_set():
+    assert CheckMarks(by_hand=True, name_taken=False).stored() == {"by_hand": "yes"}
+    assert CheckMarks.of({"by_hand": "yes", "name_taken": ""}) == CheckMarks(by_hand=True)
+
+
+def test_a_suggested_command_stays_a_command():
+    command = Command("status", cluster=None)
+    assert CheckMarks.of(CheckMarks(ends_operation=command).stored()).ends_operation is command
+
+
+@pytest.mark.parametrize(
+    ("shared", "writers"),
+    [
+        (StepAccess, [AdminAccess]),
+        (StepHsm, [HsmCreation, HsmDeletion]),
+        (StepUser, [CreationInputs, RotationInputs, OldPassword, NewAdmin]),
+        (StepDrill, [DrillInputs, DrillAdmissionInputs]),
+    ],
+)
+def test_shared_inputs_read_any_step_by_the_names_that_the_areas_store(shared, writers):
+    stored_names = {field.name for writer in writers for field in fields(writer)}
+    assert {field.name for field in fields(shared)} <= stored_names
+    assert shared.of({"of_a_later_version": "1"}) == shared()

@@ -16,6 +16,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.base.settings.loader import read
 from hsmctl.cluster.rules.client_ownership import Ownership
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.initialization.io.ca_choice import NamedAuthorities, make_passphrase_reader
 
 
@@ -60,9 +61,11 @@ def test_a_ca_key_without_a_passphrase_is_not_asked_for_one(tmp_path):
     key = ec.generate_private_key(ec.SECP256R1())
     (tmp_path / "ca.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     with pytest.raises(Conflict, match="not encrypted"):
-        make_passphrase_reader(lambda _: pytest.fail("asked"))({"ca": "file", "key": str(tmp_path / "ca.key")})
+        make_passphrase_reader(lambda _: pytest.fail("asked"))(CaChoice(ca=CaKind.FILE, key=str(tmp_path / "ca.key")))
     with pytest.raises(Conflict, match="not encrypted"):  # as the plan of cluster up does
-        World().hsmctl(folder=tmp_path).use(NamedAuthorities).open({"ca": "file", "key": str(tmp_path / "ca.key")})
+        World().hsmctl(folder=tmp_path).use(NamedAuthorities).open(
+            CaChoice(ca=CaKind.FILE, key=str(tmp_path / "ca.key"))
+        )
 
 
 def test_updates_of_addresses_leave_out_a_tunnel():

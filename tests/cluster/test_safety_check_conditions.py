@@ -9,7 +9,7 @@ from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import (
     Removal,
@@ -23,7 +23,7 @@ from hsmctl.cluster.safety_checks import SafetyChecks
 
 A, B, C = HSMS
 REMOVING_A = Removal(hsm_ids=frozenset({A}), keep={})
-AWAITING_COUNTS = {**REMOVING_A.inputs, AWAITS_COUNTS: ""}
+AWAITING_COUNTS = {**REMOVING_A.inputs, "awaits_counts": ""}
 
 
 def repeat(world, key, inputs):

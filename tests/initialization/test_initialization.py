@@ -31,7 +31,7 @@ from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.rules.hsm_steps import add_steps
-from hsmctl.cluster.rules.initialization import InitializationStep
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, InitializationStep
 from hsmctl.initialization.initialization import Initializations
 
 
@@ -118,7 +118,7 @@ def signed(estate: Estate) -> Initializations:
     """An initialization up to the signed CSR."""
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     service.sign(estate.cluster(), OURS)
     return service
 
@@ -142,14 +142,14 @@ def test_a_csr_that_changed_after_signing_is_refused(tmp_path: Path) -> None:
     # After a restart the wrong CSR is refused too: its key is not the HSM's.
     service.fetch(estate.cluster(), restart=True)
     with pytest.raises(Denied, match="key of the certificate signing request"):
-        service.verify(estate.cluster(), {})
+        service.verify(estate.cluster(), HardwareCheck())
 
 
 def test_a_csr_that_changed_before_signing_is_refused(tmp_path: Path) -> None:
     estate = Estate(tmp_path, with_hsm())
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     estate.plane.shown = replace(SHOWN, csr=csr(OTHER_KEY))
     with pytest.raises(Conflict, match="has changed"):
         service.sign(estate.cluster(), OURS)
@@ -164,7 +164,7 @@ def test_each_step_names_the_next_command(tmp_path: Path) -> None:
     stages.append(service.get_status(estate.cluster()).stage)
     service.fetch(estate.cluster())
     stages.append(service.get_status(estate.cluster()).stage)
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     stages.append(service.get_status(estate.cluster()).stage)
     service.sign(estate.cluster(), OURS)
     stages.append(service.get_status(estate.cluster()).stage)
@@ -197,7 +197,7 @@ def test_unverified_hardware_is_signed_only_with_a_reason_and_stays_marked(tmp_p
     service.fetch(estate.cluster())
     with pytest.raises(Conflict, match="not verified"):
         service.sign(estate.cluster(), OURS)
-    service.verify(estate.cluster(), {}, skip="no roots at hand")
+    service.verify(estate.cluster(), HardwareCheck(skip="no roots at hand"))
     service.sign(estate.cluster(), OURS)
     assert service.connection.initializations.load(CLUSTER).unverified == "no roots at hand"
     assert "UNVERIFIED" in "\n".join(service.connection.initializations.transcript(CLUSTER))
@@ -208,10 +208,10 @@ def test_a_trust_anchor_that_ends_within_years_is_a_warning(tmp_path: Path) -> N
     short = root("Corp Root", NOW, days=(-1, 30))
     (tmp_path / "signed.pem").write_text(short.sign(REQUEST, NOW))
     (tmp_path / "anchor.pem").write_text(short.pem)
-    named = {"ca": "offline", "signed": str(tmp_path / "signed.pem"), "anchor": str(tmp_path / "anchor.pem")}
+    named = CaChoice(ca=CaKind.OFFLINE, signed=str(tmp_path / "signed.pem"), anchor=str(tmp_path / "anchor.pem"))
     service = estate.service()
-    service.verify(estate.cluster(), {})
-    assert "expires on 2026-12-23, in 30 days" in service.plan(estate.cluster(), named, {}).warnings[0]
+    service.verify(estate.cluster(), HardwareCheck())
+    assert "expires on 2026-12-23, in 30 days" in service.plan(estate.cluster(), named, HardwareCheck()).warnings[0]
     service.sign(estate.cluster(), named)
     assert "expires on 2026-12-23, in 30 days" in service.plan_submit(estate.cluster()).warnings[0]
 
@@ -220,11 +220,11 @@ def test_a_certificate_from_an_offline_ca_is_accepted(tmp_path: Path) -> None:
     estate = Estate(tmp_path, with_hsm())
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     below = CUSTOMER.below("issuing", NOW)
     (tmp_path / "signed.pem").write_text(below.sign(REQUEST, NOW))
     (tmp_path / "anchor.pem").write_text(below.pem + CUSTOMER.pem)
-    named = {"ca": "offline", "signed": str(tmp_path / "signed.pem"), "anchor": str(tmp_path / "anchor.pem")}
+    named = CaChoice(ca=CaKind.OFFLINE, signed=str(tmp_path / "signed.pem"), anchor=str(tmp_path / "anchor.pem"))
     assert service.sign(estate.cluster(), named).signed_by == "offline CA"
     service.plan_submit(estate.cluster())
 
@@ -280,10 +280,10 @@ def test_certificates_that_break_cloudhsms_rules_are_refused(
     estate = Estate(tmp_path, with_hsm())
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     for name, text in zip(("signed", "anchor"), handed(), strict=True):
         (tmp_path / f"{name}.pem").write_text(text)
-    named = {"ca": "offline", "signed": str(tmp_path / "signed.pem"), "anchor": str(tmp_path / "anchor.pem")}
+    named = CaChoice(ca=CaKind.OFFLINE, signed=str(tmp_path / "signed.pem"), anchor=str(tmp_path / "anchor.pem"))
     with pytest.raises(Conflict, match=says):
         service.sign(estate.cluster(), named)
     assert service.connection.initializations.document(CLUSTER, "signed.pem") is None
@@ -294,12 +294,12 @@ def test_a_new_ca_key_is_encrypted_and_outside_the_state_folder(tmp_path: Path) 
     estate = Estate(tmp_path / "state", with_hsm())
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
-    inside = {"ca": "new", "key": str(tmp_path / "state" / "ca.key"), "certificate": "x", "name": "CA"}
+    service.verify(estate.cluster(), HardwareCheck())
+    inside = CaChoice(ca=CaKind.NEW, key=str(tmp_path / "state" / "ca.key"), certificate="x", name="CA")
     with pytest.raises(UsageError, match="private keys are not kept"):
         service.sign(estate.cluster(), inside)
     key = tmp_path / "media" / "ca.key"
-    named = {"ca": "new", "key": str(key), "certificate": str(key) + ".crt", "name": "Example Ltd"}
+    named = CaChoice(ca=CaKind.NEW, key=str(key), certificate=str(key) + ".crt", name="Example Ltd")
     service.sign(estate.cluster(), named)
     assert "ENCRYPTED" in key.read_text()
     assert key.stat().st_mode & 0o777 == 0o600
@@ -310,8 +310,8 @@ def test_a_new_ca_key_is_encrypted_and_outside_the_state_folder(tmp_path: Path) 
 def new_ca(folder: Path) -> tuple[Estate, dict[str, str]]:
     (folder / "state").mkdir()
     estate = Estate(folder / "state", with_hsm())
-    estate.service().verify(estate.cluster(), {})
-    return estate, {"ca": "new", "key": f"{folder}/ca.key", "certificate": f"{folder}/ca.key.crt", "name": "CA"}
+    estate.service().verify(estate.cluster(), HardwareCheck())
+    return estate, CaChoice(ca=CaKind.NEW, key=f"{folder}/ca.key", certificate=f"{folder}/ca.key.crt", name="CA")
 
 
 @pytest.mark.parametrize("there", [("key",), ("certificate",), ("key", "certificate")])
@@ -319,7 +319,7 @@ def test_a_new_ca_neither_replaces_nor_uses_other_files(there: tuple[str, ...], 
     estate, named = new_ca(tmp_path)
     other = {"key": b"another key", "certificate": CUSTOMER.pem.encode()}
     for name in there:
-        Path(named[name]).write_bytes(other[name])
+        Path(getattr(named, name)).write_bytes(other[name])
     with pytest.raises(UsageError, match="the file exists"):
         estate.service().sign(estate.cluster(), named)
     assert {each.read_bytes() for each in tmp_path.glob("ca.*")} == {other[name] for name in there}
@@ -332,14 +332,14 @@ def test_an_interrupted_new_ca_is_completed_with_its_key(tmp_path: Path, *, has_
         estate.service(estate.journal(1)).sign(estate.cluster(), named)
     made = {each: each.read_bytes() for each in tmp_path.glob("ca.*")}
     if not has_certificate:
-        Path(named["certificate"]).unlink()
+        Path(named.certificate).unlink()
     assert estate.service().sign(estate.cluster(), named).signed_sha256
     assert {each: each.read_bytes() for each in tmp_path.glob("ca.*")} == made
 
 
 def test_a_stored_relative_path_is_refused_until_it_is_not_needed(tmp_path: Path) -> None:
     estate, named = new_ca(tmp_path)
-    plan = estate.service().plan(estate.cluster(), {**named, "key": "ca.key"}, {})
+    plan = estate.service().plan(estate.cluster(), replace(named, key="ca.key"), HardwareCheck())
     dying, journal = estate.journal(1, written=True), estate.journal()
     with pytest.raises(Killed):
         list(estate.operations(dying).apply(plan, estate.playbook(dying)))
@@ -364,21 +364,21 @@ def test_a_protected_context_needs_a_reason_for_a_software_ca(tmp_path: Path) ->
     estate = Estate(tmp_path, with_hsm(), protected=True)
     service = estate.service()
     service.fetch(estate.cluster())
-    service.verify(estate.cluster(), {})
+    service.verify(estate.cluster(), HardwareCheck())
     with pytest.raises(Denied, match="protected"):
-        service.sign(estate.cluster(), {"ca": "file", "key": "k", "certificate": "c"})
+        service.sign(estate.cluster(), CaChoice(ca=CaKind.FILE, key="k", certificate="c"))
 
 
 def test_an_initialized_cluster_is_not_initialized_again(tmp_path: Path) -> None:
     estate = Estate(tmp_path)
     estate.run()
     with pytest.raises(Conflict, match="initialized"):
-        estate.service().plan(estate.cluster(), OURS, {})
+        estate.service().plan(estate.cluster(), OURS, HardwareCheck())
 
 
 def test_an_hsm_is_added_only_if_the_cluster_has_none(tmp_path: Path) -> None:
     estate = Estate(tmp_path)
-    plan = estate.service().plan(estate.cluster(), OURS, {})
+    plan = estate.service().plan(estate.cluster(), OURS, HardwareCheck())
     assert plan.steps[:2] == add_steps(estate.cluster(), [world.ZONES[0]])
     there = Estate(tmp_path, with_hsm())
-    assert len(there.service().plan(there.cluster(), OURS, {}).steps) == 5
+    assert len(there.service().plan(there.cluster(), OURS, HardwareCheck()).steps) == 5

@@ -10,7 +10,7 @@ from support.world import CLUSTER, three_hsms
 
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Conflict, UsageError
-from hsmctl.cluster.rules.initialization import check_may_submit
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, check_may_submit
 from hsmctl.state.rules.initialization import Initialization
 
 UNINITIALIZED = replace(three_hsms(), state=ClusterState.UNINITIALIZED)
@@ -39,7 +39,7 @@ def test_hardware_is_not_called_verified_without_root_certificates(tmp_path):
     estate = Estate(tmp_path, with_hsm(), words=True)
     estate.hardware = lambda: None
     with pytest.raises(UsageError, match="no root certificates"):
-        estate.service().verify(estate.cluster(), {})
+        estate.service().verify(estate.cluster(), HardwareCheck())
     assert estate.remembered.load(CLUSTER).verified_sha256 == ""
 
 
@@ -52,9 +52,9 @@ def test_the_hardware_chain_is_not_taken_as_the_customers_ca(tmp_path, anchor):
     estate = Estate(tmp_path, with_hsm())
     (tmp_path / "anchor.pem").write_text(anchor)
     (tmp_path / "signed.pem").write_text(SHOWN.hsm)
-    choice = {"ca": "offline", "anchor": f"{tmp_path}/anchor.pem", "signed": f"{tmp_path}/signed.pem"}
+    choice = CaChoice(ca=CaKind.OFFLINE, anchor=f"{tmp_path}/anchor.pem", signed=f"{tmp_path}/signed.pem")
     with pytest.raises(Conflict, match="hardware chain"):
-        estate.service().plan(estate.cluster(), choice, {})
-    estate.service().verify(estate.cluster(), {})
+        estate.service().plan(estate.cluster(), choice, HardwareCheck())
+    estate.service().verify(estate.cluster(), HardwareCheck())
     with pytest.raises(Conflict, match="hardware chain"):
         estate.service().sign(estate.cluster(), choice)

@@ -6,6 +6,7 @@ import pytest
 
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck
 from hsmctl.initialization.cluster_up import UpRequest
 
 PLAIN = UpRequest(name="orders", hsms=2, new=NewCluster(subnets=(), hsm_type="hsm2m.medium", mode=""))
@@ -21,8 +22,8 @@ FULL = UpRequest(
         tags={"owner": "payments", "app": "orders"},
         backup="backup-q2w3e4r5t6y",
     ),
-    authority={"ca": "offline", "trust_anchor": "/srv/root.pem"},
-    identity={"skip": "a test"},
+    authority=CaChoice(ca=CaKind.OFFLINE, anchor="/srv/root.pem"),
+    identity=HardwareCheck(skip="a test"),
     sink="ssm:/hsm/admin",
     second_admin="deputy",
     second_sink="file:/srv/deputy",
@@ -35,7 +36,26 @@ FULL = UpRequest(
 
 def test_the_digest_is_that_of_3b44661d():
     assert PLAIN.digest == "45b918d8e4bdea0b"
-    assert FULL.digest == "c17fa3b8b303d40c"
+
+
+def test_the_digest_with_every_option_is_that_of_0_6_0():
+    assert FULL.digest == "91bdf89bff778805"
+
+
+@pytest.mark.parametrize(
+    ("authority", "digest"),
+    [
+        (
+            CaChoice(ca=CaKind.NEW, key="/k", certificate="/c", name="CA", accepted="why", passphrase_file="/p"),
+            "b1f98c93435241eb",
+        ),
+        (CaChoice(ca=CaKind.TOKEN, token="t", key="k", certificate="/c"), "af93ea25ff366cc9"),
+        (CaChoice(ca=CaKind.OFFLINE, signed="/s", anchor="/a"), "fb0ec5c1de5cc6da"),
+    ],
+)
+def test_the_digest_with_a_ca_is_that_of_0_6_0(authority, digest):
+    identity = HardwareCheck(aws_root="/a", manufacturer_root="/m")
+    assert replace(PLAIN, authority=authority, identity=identity).digest == digest
 
 
 @pytest.mark.parametrize("name", [field.name for field in fields(UpRequest)])

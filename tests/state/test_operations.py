@@ -12,7 +12,7 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.change.rules.event import StepDone, StepStarted
 from hsmctl.change.rules.operation import StepState, operations
 from hsmctl.cluster.hsms import Hsms
-from hsmctl.cluster.rules.initialization import verify_step
+from hsmctl.cluster.rules.initialization import HardwareCheck, verify_step
 from hsmctl.state.rules.lease import LIFE
 
 EXPIRY = LIFE.total_seconds() + 1
@@ -181,7 +181,7 @@ def test_a_release_that_is_sent_late_leaves_a_newer_hold(team, machine, run):
 
 def test_an_operation_that_needs_files_of_a_machine_is_not_resumed_on_another(machine, run):
     first = machine("a")
-    step = verify_step({"aws_root": "/roots/aws.pem", "manufacturer_root": "/roots/maker.pem"})
+    step = verify_step(HardwareCheck(aws_root="/roots/aws.pem", manufacturer_root="/roots/maker.pem"))
     events = first.operations.apply(
         first.plan("cluster", "verify", three_hsms(), (step,)), playbook_of(first, "cluster")
     )

@@ -9,13 +9,10 @@ from hsmctl.base.command import Command
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepAccess
 
-IF_READABLE = "if_readable"
-"""The name of an input that lets the check of the connections pass if cloudhsm-cli cannot be asked."""
-REPAIR = "repair"
-"""The name of an input that marks the repair of a user, which needs no connection to DEGRADED HSMs."""
 MISSES_HSM = "misses_hsm"
-"""Marks a change that does not reach every HSM: as an input of a repair's guard, and in the final results."""
+"""The name of a final result that marks a change which may not have reached every HSM."""
 REPEAT = "run the same command again"
 
 
@@ -44,6 +41,18 @@ AFFECTS_OTHERS = Impact.REPLACES | Impact.REMOVES_ACCESS
 
 
 @dataclass(frozen=True, kw_only=True)
+class GuardInputs(Inputs):
+    """What a guard is about."""
+
+    cluster_id: str = ""
+    host: str | None = None
+    if_readable: bool = False
+    """Whether the check of the connections passes if cloudhsm-cli cannot be asked."""
+    repair: bool = False
+    """Whether a user is repaired, which needs no connection to DEGRADED HSMs."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class HoldTerms(Inputs):
     """The inputs by which a step that deletes narrows its guard of the hold."""
 
@@ -65,29 +74,28 @@ def finish_by_sync_check(_: Step, plan: Plan) -> str:
 
 def is_user_repair(plan: Plan) -> bool:
     """Return whether a plan unlocks or repairs a user."""
-    return plan.noun == "user" and any(REPAIR in check.inputs for check in plan.preconditions)
+    return plan.noun == "user" and any(GuardInputs.of(check.inputs).repair for check in plan.preconditions)
 
 
 def guards_of(step: Step, impact: Impact, plan: Plan, *, can_finish_later: bool) -> list[Precondition]:
     """Return the guards that a step needs, without results; their readers supply those.
 
-    A guard is about the cluster and the host in the step's inputs `cluster_id` and `host`. Without these it is about
-    the plan's cluster, and the first host that answers.
+    If the step names no cluster and host, a guard is about the plan's cluster, and the first host that answers.
     """
-    cluster_id = step.inputs.get("cluster_id") or plan.cluster_id
+    access = StepAccess.of(step.inputs)
+    cluster_id = access.cluster_id or plan.cluster_id
     if not cluster_id:
         return []
     guards = []
     if Impact.DELETES in impact:
         what = "the cluster is not on hold"
-        inputs = {"cluster_id": cluster_id, **HoldTerms.of(step.inputs).stored()}
+        inputs = GuardInputs(cluster_id=cluster_id).stored() | HoldTerms.of(step.inputs).stored()
         guards.append(Precondition(key=SafetyCheck.HOLD, what=what, holds=False, inputs=inputs))
     if impact & THROUGH_HOST:
-        inputs = {"cluster_id": cluster_id, "host": step.inputs.get("host", "")}
-        if Impact.THROUGH_LIBRARY in impact:
-            inputs[IF_READABLE] = "yes"
-        if is_user_repair(plan):
-            inputs[REPAIR] = "yes"
+        if_readable = Impact.THROUGH_LIBRARY in impact
+        inputs = GuardInputs(
+            cluster_id=cluster_id, host=access.host, if_readable=if_readable, repair=is_user_repair(plan)
+        ).stored()
         waiver = DISCONNECTED_WAIVER if can_finish_later else ""
         what = "the client host is connected to all HSMs"
         guards.append(Precondition(key=SafetyCheck.CONNECTED, what=what, holds=False, inputs=inputs, waiver=waiver))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, fields
+from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Self, get_args, get_origin, get_type_hints
@@ -20,14 +21,14 @@ from hsmctl.base.errors import Conflict
 class Inputs:
     """The base of a dataclass with the inputs of one kind of step; the names of its fields are stored.
 
-    A field is text, a whole number, an enum of texts, or a tuple of words, which is stored with blanks between them.
-    A field that is None is not stored. One that older plans lack needs a default.
+    A field is text, a flag, a number, an enum of texts, or a tuple of words, which is stored with blanks between them.
+    A field that is None or False is not stored. One that older plans lack needs a default.
     """
 
     def stored(self) -> dict[str, str]:
         """Return the fields as texts, for the `inputs` of a `Step` or a `Precondition`."""
         values = {field.name: getattr(self, field.name) for field in fields(self)}
-        return {name: _to_text(value) for name, value in values.items() if value is not None}
+        return {name: _to_text(value) for name, value in values.items() if value is not None and value is not False}
 
     @classmethod
     def of(cls, stored: Mapping[str, str]) -> Self:
@@ -53,6 +54,10 @@ def _field_types(inputs_class: type) -> Mapping[str, Any]:
 
 
 def _to_text(value: object) -> str:
+    if value is True:
+        return "yes"
+    if isinstance(value, str) and not isinstance(value, Enum):
+        return value  # `str` would turn a suggested command into plain text
     if isinstance(value, tuple):
         return " ".join(value)
     return str(value)
@@ -62,6 +67,8 @@ def _parse_value(kind: Any, name: str, text: str) -> object:  # noqa: ANN401 - a
     """Parse a stored text as a value of the annotation `kind`; `name` is the field's, for the error."""
     if isinstance(kind, UnionType):
         (kind,) = (member for member in get_args(kind) if member is not NoneType)
+    if kind is str and isinstance(text, str):
+        return text
     try:
         if get_origin(kind) is tuple:
             return tuple(text.split())

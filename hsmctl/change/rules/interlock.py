@@ -16,10 +16,7 @@ DISCONNECTED_WAIVER = "--allow-disconnected"
 """The option that allows a change on only those HSMs that the client host is connected to."""
 
 AWAITS_COUNTS = "awaits_counts"
-"""The name of an input that marks a check as waiting for new key counts. Its value is the operator's reason for going
-on without them, if any."""
-REASON_INPUTS = (AWAITS_COUNTS, "unchecked_reason")
-"""The inputs in which a check stores the operator's reason for going on if keys cannot be checked later."""
+"""The stored name of `CheckMarks.awaits_counts`."""
 
 
 class SafetyCheck(StrEnum):

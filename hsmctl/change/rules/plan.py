@@ -34,10 +34,11 @@ from enum import StrEnum
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.typed_json import StoredForm, read_as
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.change.rules.new_settings import NewSettings
-from hsmctl.change.rules.precondition import BY_HAND, ONLY_FOR_HSMCTL
 from hsmctl.change.rules.precondition import Precondition as Precondition
+from hsmctl.change.rules.shared_inputs import StepHsm
 
 CONFIRMATION_LIFE = timedelta(minutes=15)
 """Maximum age of a plan when it is started."""
@@ -86,6 +87,10 @@ class Step:
     """For a step that destroys: the days after which it cannot be undone, if that is not at once."""
     undone_by: str = ""
     """For a step that destroys: the command that undoes it, such as `mtls release`, if there is one."""
+
+    def with_inputs(self, inputs: Inputs) -> Step:
+        """Return the step with further inputs, which replace those of the same name."""
+        return replace(self, inputs={**self.inputs, **inputs.stored()})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,19 +150,17 @@ class Plan:
         A change by hand passes none of hsmctl's checks. So if the host cannot run the change and the change would also
         be unsafe, the operator must not be shown the commands to type.
 
-        A check with such advice has `BY_HAND` in its inputs. One that a change by hand need not pass, such as that for
-        an approval file, has `ONLY_FOR_HSMCTL`; it is then left out, because fixing it would not help. If any other
-        check is unmet, the advice is replaced. The checks with it come last, so that the refusal names another.
+        A check that is `only_for_hsmctl` is then left out, because fixing it would not help. The checks with the advice
+        come last, so that the refusal names another.
         """
-        if not any(BY_HAND in check.inputs for check in self.unmet):
+        if not any(check.marks.by_hand for check in self.unmet):
             return self
-        special_kinds = {BY_HAND, ONLY_FOR_HSMCTL}
-        is_unsafe = any(special_kinds.isdisjoint(check.inputs) for check in self.unmet)
+        is_unsafe = any(_concerns_change_by_hand(check) for check in self.unmet)
         fix = "first make the other checks pass; hsmctl then prints the commands to type"
 
         def withhold_advice(checks: tuple[Precondition, ...]) -> tuple[Precondition, ...]:
-            others = [check for check in checks if special_kinds.isdisjoint(check.inputs)]
-            by_hand = [check for check in checks if BY_HAND in check.inputs]
+            others = [check for check in checks if _concerns_change_by_hand(check)]
+            by_hand = [check for check in checks if check.marks.by_hand]
             if is_unsafe:
                 by_hand = [replace(check, fix=fix) for check in by_hand]
             return (*others, *by_hand)
@@ -195,7 +198,7 @@ class Plan:
         Only a plan whose destructive steps all delete HSMs has any: the cluster's id and, if it deletes just one HSM,
         that HSM's.
         """
-        hsm_ids = {step.inputs.get("hsm", "") for step in self.steps if step.effect is Effect.DESTROY}
+        hsm_ids = {StepHsm.of(step.inputs).hsm for step in self.steps if step.effect is Effect.DESTROY}
         if self.confirmed_by or not hsm_ids or "" in hsm_ids:
             return ()
         if len(hsm_ids) == 1:
@@ -206,6 +209,10 @@ class Plan:
     def permissions(self) -> tuple[str, ...]:
         """Return every IAM action the plan calls, sorted."""
         return tuple(sorted({action for step in self.steps for action in step.permissions}))
+
+
+def _concerns_change_by_hand(check: Precondition) -> bool:
+    return not (check.marks.by_hand or check.marks.only_for_hsmctl)
 
 
 def confirms(typed: str, expected: str, ids: Iterable[str] = ()) -> bool:

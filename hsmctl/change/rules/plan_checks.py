@@ -11,8 +11,6 @@ from dataclasses import dataclass
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition
 
-SHOWS_LOSS = "shows_loss"
-"""The name of an input that marks a check which has found a loss, not only a risk. It comes first, even if waived."""
 _COUNT_CHECKS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 """The checks that compare only the number of keys on each HSM."""
 
@@ -61,8 +59,8 @@ def fold_checks(plan: Plan) -> FoldedChecks:
 
 def loss_checks(plan: Plan) -> tuple[Precondition, ...]:
     """Return the checks which have found that the plan destroys keys."""
-    return tuple(check for step in plan.steps for check in step.preconditions if SHOWS_LOSS in check.inputs)
+    return tuple(check for step in plan.steps for check in step.preconditions if check.marks.shows_loss)
 
 
 def _urgency(check: Precondition) -> tuple[bool, bool]:
-    return SHOWS_LOSS not in check.inputs, check.met
+    return not check.marks.shows_loss, check.met

@@ -13,6 +13,7 @@ from datetime import timedelta
 
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.shared_inputs import StepHsm
 
 _WAIT_HSM = "wait-hsm"
 _CREATE_HSM = "create-hsm"
@@ -34,14 +35,14 @@ class PlanRow:
 def plan_rows(steps: Sequence[Step]) -> list[PlanRow]:
     """Return the rows for a plan's steps. The wait for an HSM is matched with its request by the input `name`."""
     rows: list[PlanRow] = []
-    requested_hsms: dict[str | None, int] = {}
+    requested_hsms: dict[str, int] = {}
     follows_change = False
     for number, step in enumerate(steps, 1):
         index = None
         if step.action == _CREATE_HSM:
-            requested_hsms[step.inputs.get("name")] = len(rows)
+            requested_hsms[StepHsm.of(step.inputs).name] = len(rows)
         elif step.action == _WAIT_HSM:
-            index = requested_hsms.pop(step.inputs.get("name"), None)
+            index = requested_hsms.pop(StepHsm.of(step.inputs).name, None)
         elif step.action in _WAITS_FOR_PREVIOUS and follows_change:
             index = len(rows) - 1
         if index is None:

@@ -6,10 +6,6 @@ evaluated when the plan is made. To have it evaluated again before each step, th
 *playbook*, beside the functions that run the steps. A check without a key is repeated by the `checks` of its step's
 runner; `change/safety.py` says when.
 
-`inputs` is a dictionary of strings for the reader. It also carries flags: each of the constants below is a name in
-it, whose presence marks a special kind of check. For example, `inputs={BY_HAND: "yes"}` marks a check whose fix
-bypasses hsmctl.
-
 The operator can *waive* some failed checks with an option and a reason, as in `--allow-outage REASON`. Such a check is
 `met`, although it does not `hold`.
 """
@@ -21,21 +17,43 @@ from dataclasses import dataclass, field, replace
 
 from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.base.evidence import Grade
-from hsmctl.change.rules.interlock import REASON_INPUTS
+from hsmctl.change.rules.inputs import Inputs
 
-WAITS_FOR = "waits_for"
-"""The name of an input that marks a check which can take minutes; its value says what it waits for."""
 LIMIT = "limit"
-"""The name of an input that marks a check which is always incomplete; its value says what is left out."""
-NAME_TAKEN = "name_taken"
-"""The name of an input that marks a check which fails because the name of a new object is in use."""
-ENDS_OPERATION = "ends_operation"
-"""The name of an input that marks a failure which no resume can overcome; its value says what to do instead."""
-BY_HAND = "by_hand"
-"""The name of an input that marks a check whose fix is to make the change without hsmctl, and so without its checks."""
-ONLY_FOR_HSMCTL = "only_for_hsmctl"
-"""The name of an input that marks a check which only hsmctl needs, not a change made by hand. An example is the check
-that a file for quorum approvals was given."""
+"""The stored name of `CheckMarks.limit`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckMarks(Inputs):
+    """The inputs by which any check tells the engine how to treat it."""
+
+    awaits_counts: str | None = None
+    """Set if it waits for new key counts: the operator's reason for going on without them, or empty."""
+    unchecked_reason: str | None = None
+    """Set if it lists keys before a deletion: the operator's reason for going on if that fails, or empty."""
+    waits_for: str | None = None
+    """What it waits for, if that can take minutes."""
+    limit: str | None = None
+    """What it leaves out, if it is always incomplete."""
+    ends_operation: str | None = None
+    """What to do instead, if no resume can overcome its failure."""
+    compared_sha256: str | None = None
+    name_taken: bool = False
+    """It fails because the name of a new object is in use."""
+    by_hand: bool = False
+    """Its fix is to make the change without hsmctl, and so without its checks."""
+    only_for_hsmctl: bool = False
+    """A change by hand need not pass it, like the check that a file for approvals was given."""
+    shows_loss: bool = False
+    """It has found a loss, not only a risk. It is shown first, even if waived."""
+    misses_hsm: bool = False
+    """It lets a change go on that does not reach every HSM."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _NamedRisks(Inputs):
+    keys: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,17 +89,30 @@ class Precondition:
     @classmethod
     def to_compare(cls, what: str, sha256: str) -> Precondition:
         """Return a precondition that only a person can judge, by comparing a fingerprint."""
-        return cls(what=what, holds=True, why=f"SHA-256 {sha256}", inputs={"compared_sha256": sha256})
+        return cls(what=what, holds=True, why=f"SHA-256 {sha256}", inputs=CheckMarks(compared_sha256=sha256).stored())
+
+    @property
+    def marks(self) -> CheckMarks:
+        """Those of its inputs that are meant for the engine."""
+        return CheckMarks.of(self.inputs)
+
+    def with_inputs(self, inputs: Inputs) -> Precondition:
+        """Return the precondition with further inputs, which replace those of the same name."""
+        return replace(self, inputs={**self.inputs, **inputs.stored()})
+
+    def without_waiting(self) -> Precondition:
+        """Return a check that is content with the present key counts."""
+        return replace(self, inputs={name: text for name, text in self.inputs.items() if name != "awaits_counts"})
 
     @property
     def fingerprint(self) -> str:
         """Return the SHA-256 that the operator must compare, if any."""
-        return self.inputs.get("compared_sha256", "")
+        return self.marks.compared_sha256 or ""
 
     @property
     def limit(self) -> str:
         """What this check can never cover, such as keys that are only counted; empty if it is complete."""
-        return self.inputs.get(LIMIT, "")
+        return self.marks.limit or ""
 
     @property
     def met(self) -> bool:
@@ -107,7 +138,7 @@ class Precondition:
             Conflict: it is not met; the error says why and how to fix it.
         """
         if not self.met:
-            kind = AlreadyExists if NAME_TAKEN in self.inputs else Conflict
+            kind = AlreadyExists if self.marks.name_taken else Conflict
             raise kind(self.refusal, self.why, self.fix)
 
     def covers(self, later: Precondition) -> bool:
@@ -117,24 +148,31 @@ class Precondition:
         """
         if (self.key, self.waiver) != (later.key, later.waiver):
             return False
+        accepted = _NamedRisks.of(self.inputs)
+        present = _NamedRisks.of(later.inputs)
         # Earlier versions named the hosts only in `why`.
-        risks = ("keys",) if self.why == later.why else ("keys", "hosts")
-        return all({*later.inputs.get(name, "").split()} <= {*self.inputs.get(name, "").split()} for name in risks)
+        covers_hosts = self.why == later.why or {*present.hosts} <= {*accepted.hosts}
+        return covers_hosts and {*present.keys} <= {*accepted.keys}
 
     @property
     def unchecked_keys_reason(self) -> str:
         """The reason that `with_unchecked_keys_reason` has stored, if any."""
-        return next((self.inputs[name] for name in REASON_INPUTS if name in self.inputs), "")
+        marks = self.marks
+        if marks.awaits_counts is not None:
+            return marks.awaits_counts
+        return marks.unchecked_reason or ""
 
     def with_unchecked_keys_reason(self, reason: str) -> Precondition:
         """Return the precondition with a reason that lets a later deletion go on if keys cannot be checked then.
 
-        This concerns the checks that compare keys before an HSM is deleted. Such a check has one of the inputs named in
-        `REASON_INPUTS`, which is empty until the operator gives a reason. A reason that it already has stays, and any
-        other check is unchanged.
+        This concerns only the checks that compare keys before an HSM is deleted. A reason that one has already stays.
         """
-        reasons = {name: self.inputs[name] or reason for name in REASON_INPUTS if name in self.inputs}
-        return replace(self, inputs={**self.inputs, **reasons})
+        marks = self.marks
+        reasons = CheckMarks(
+            awaits_counts=reason if marks.awaits_counts == "" else None,
+            unchecked_reason=reason if marks.unchecked_reason == "" else None,
+        )
+        return self.with_inputs(reasons)
 
     def postponed(self, consequence: str) -> Precondition:
         """Return a check of a later step, so that a failure does not refuse the steps before it.
@@ -147,7 +185,7 @@ class Precondition:
         if self.limit:
             why += f". {self.limit}"
         what = f"{consequence} unless this changes"
-        return replace(self, what=what, holds=True, unknown=True, why=why, inputs={**self.inputs, LIMIT: ""})
+        return replace(self, what=what, holds=True, unknown=True, why=why).with_inputs(CheckMarks(limit=""))
 
     def waived_by(self, reason: str) -> Precondition:
         """Return the precondition, waived if there is a reason; unchanged if it holds or cannot be waived."""

@@ -21,6 +21,8 @@ from typing import Any, NamedTuple
 
 from hsmctl.change.rules.operation import Operation, OperationState, StepState, apply_record
 from hsmctl.change.rules.packed_records import LASTING_KINDS, PackedRecords
+from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.shared_inputs import ClusterAddresses, StepHsm, StepUser
 
 FORMAT = 1
 Record = Mapping[str, Any]
@@ -199,9 +201,9 @@ class Summarizer:
         if not operation.plan.cluster_id:
             return
         for step in operation.plan.steps:
-            addresses = step.inputs.get("cluster_addresses", "").split()
+            addresses = list(ClusterAddresses.of(step.inputs).cluster_addresses or ())
             if step.action == "delete-hsm":
-                addresses += step.inputs.get("address", "").split()
+                addresses += StepHsm.of(step.inputs).address.split()
             for address in addresses:
                 self._addresses.pop((operation.plan.cluster_id, address), None)
                 self._addresses[operation.plan.cluster_id, address] = None
@@ -236,7 +238,7 @@ class Summarizer:
         ids_by_name = self._kept_ids.get(operation.target, {})
         for step in (record.step for record in operation.steps if record.state is StepState.DONE):
             if step.action == "delete-user":
-                yield from ids_by_name.pop(_password_topic(step.inputs), ())
+                yield from ids_by_name.pop(_password_topic(step), ())
             elif step.action == "delete-cluster" and operation.plan.noun != _DRILL_NOUN:
                 for ids in self._kept_ids.pop(operation.target, {}).values():
                     yield from ids
@@ -294,11 +296,11 @@ def _topics(operation: Operation) -> Iterator[_Topic]:
             yield _Topic(target, "orders", _MOST_ORDERS)
         elif step.action == "create-hsm":
             yield _Topic(target, "refused orders", _MOST_RECENT)
-        elif step.action == "delete-hsm" and record.changed and step.inputs.get("last"):
+        elif step.action == "delete-hsm" and record.changed and StepHsm.of(step.inputs).last:
             yield _Topic(target, "parking")
-        elif step.action in PASSWORD_ACTIONS and record.changed and "current" not in step.inputs:
-            yield _Topic(target, _password_topic(step.inputs))
+        elif step.action in PASSWORD_ACTIONS and record.changed and not StepUser.of(step.inputs).current:
+            yield _Topic(target, _password_topic(step))
 
 
-def _password_topic(inputs: Mapping[str, str]) -> str:
-    return f"password of {inputs.get('name')}"
+def _password_topic(step: Step) -> str:
+    return f"password of {StepUser.of(step.inputs).name}"

@@ -65,6 +65,13 @@ class BackupInputs(Inputs):
     backup: str
 
 
+@dataclass(frozen=True, kw_only=True)
+class BackupCopyInputs(BackupInputs):
+    """The step inputs for copying a backup to `region`."""
+
+    region: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupAge:
     """The result of `backup check` for one cluster: its newest READY backup, and the verdict on it."""

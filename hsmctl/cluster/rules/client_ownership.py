@@ -13,22 +13,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.change.rules.inputs import Inputs
 from hsmctl.host.rules.client_check import ClientState, Component, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
 
 STRANDED = "stranded"
 """The value of `details` that marks the stored problem of a host without any valid HSM address."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class ClusterAddresses(Inputs):
-    """Step inputs with the addresses that the cluster's HSMs had when a change of HSMs was planned.
-
-    The last step of the plan has them, which is how the journal learns of former addresses.
-    """
-
-    cluster_addresses: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

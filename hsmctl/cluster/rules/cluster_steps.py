@@ -54,6 +54,13 @@ class ClusterCreation(Inputs):
 
 
 @dataclass(frozen=True, kw_only=True)
+class RestoredBackup(Inputs):
+    """The backup from which a step creates a cluster; empty for any other step."""
+
+    source_backup: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class AwaitedCluster(Inputs):
     """What a step waits for: one of the states, and the HSM type if it names one."""
 
@@ -69,6 +76,21 @@ class DeletedCluster(Inputs):
 
     name: str = ""
     security_group: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModifyInputs(Inputs):
+    """The inputs of ModifyCluster: another HSM type, or another backup retention."""
+
+    hsm_type: str | None = None
+    days: int | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class TagTarget(Inputs):
+    """The inputs of a tag or untag step; `resource` is None if the step tags the operation's cluster."""
+
+    resource: str | None = None
 
 
 def tag_inputs(tags: Mapping[str, str]) -> dict[str, str]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.cluster_steps import ModifyInputs, TagTarget
 
 HSMCTL = "hsmctl"
 """As the name of the managing tool, it says that no other tool manages the resource, whatever created it."""
@@ -127,12 +128,9 @@ def _finishes_cluster(plan: Plan) -> bool:
 
 
 def _causes_drift(step: Step) -> bool:
-    """Return whether a step adds or deletes an HSM, or modifies, tags or deletes the cluster.
-
-    A tag step with the input `resource` tags that resource instead of the cluster, and does not count.
-    """
+    """Return whether a step adds or deletes an HSM, or modifies, tags or deletes the cluster."""
     if step.action in (ClusterAction.TAG, ClusterAction.UNTAG):
-        return "resource" not in step.inputs
+        return TagTarget.of(step.inputs).resource is None
     hsm_actions = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM)
     return step.action in (*hsm_actions, ClusterAction.MODIFY_CLUSTER, ClusterAction.DELETE_CLUSTER)
 
@@ -151,7 +149,9 @@ def _terraform_advice(plan: Plan, actions: set[str], program: str) -> Iterator[s
         yield f"a new HSM stays outside its state; if it manages the HSMs, run: {program} import ADDRESS HSM_ID"
     if ClusterAction.DELETE_CLUSTER in actions:
         yield f"the next apply creates an empty cluster; remove it from the configuration, then check: {program} plan"
-    if any(step.action == ClusterAction.MODIFY_CLUSTER and "hsm_type" in step.inputs for step in plan.steps):
+    if any(
+        step.action == ClusterAction.MODIFY_CLUSTER and ModifyInputs.of(step.inputs).hsm_type for step in plan.steps
+    ):
         yield f"with the old hsm_type the next apply can replace the cluster; change it, then check: {program} plan"
     elif actions & {ClusterAction.TAG, ClusterAction.UNTAG}:
         yield f"the next apply can undo it; make the same change in the configuration, then check: {program} plan"

@@ -19,6 +19,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.cluster.rules.safety_checks import existing_hsms
@@ -80,13 +81,24 @@ class FinalSize(Inputs):
     """The reason for counting a DEGRADED HSM among them."""
 
 
-def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
-    """Return the inputs of those steps that delete a specific HSM.
+@dataclass(frozen=True, kw_only=True)
+class AwaitedCounts(Inputs):
+    """The inputs of the wait for key counts."""
 
-    A restore test stores the same action without an HSM id: it deletes whatever HSMs its temporary cluster has.
-    """
+    cluster: str | None = None
+    replaced: str | None = None
+    """The old HSM, whose count may differ; None if all counts must agree."""
+    remaining: tuple[str, ...] | None = None
+    """The HSMs that stay beside `replaced`; any other is the new one."""
+    leaving: tuple[str, ...] | None = None
+    allow_unequal: str | None = None
+    """The operator's reason for not comparing the `leaving` HSMs."""
+
+
+def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
+    """Return the inputs of those steps that delete a specific HSM."""
     deleting = (step for step in steps if step.action == ClusterAction.DELETE_HSM)
-    return [HsmDeletion.of(step.inputs) for step in deleting if "hsm" in step.inputs]
+    return [HsmDeletion.of(step.inputs) for step in deleting if StepHsm.of(step.inputs).hsm]
 
 
 def remaining_deletions(step: Step, plan: Plan) -> list[HsmDeletion]:
@@ -102,7 +114,7 @@ def with_final_size(steps: Sequence[Step], size: FinalSize) -> tuple[Step, ...]:
     changed_steps = list(steps)
     for index, step in reversed(list(enumerate(steps))):
         if step.action in (ClusterAction.WAIT_HSM, ClusterAction.WAIT_GONE):
-            changed_steps[index] = replace(step, inputs={**step.inputs, **size.stored()})
+            changed_steps[index] = step.with_inputs(size)
             break
     return tuple(changed_steps)
 
@@ -230,7 +242,7 @@ def compare_counts_step(cluster: Cluster) -> Step:
         action=ClusterAction.WAIT_COUNTS,
         says="wait until all HSMs hold the same number of token keys",
         effect=Effect.WAIT,
-        inputs={"cluster": cluster.cluster_id},
+        inputs=AwaitedCounts(cluster=cluster.cluster_id).stored(),
         permissions=("cloudwatch:GetMetricData", *DESCRIBE_PERMISSIONS),
         usual=timedelta(minutes=20),
     )
@@ -248,7 +260,7 @@ def catch_up_step(cluster: Cluster, replaced: str) -> Step:
     return replace(
         compare_counts_step(cluster),
         says="wait until the new HSM holds as many token keys as those that remain",
-        inputs={"cluster": cluster.cluster_id, "replaced": replaced, "remaining": " ".join(remaining)},
+        inputs=AwaitedCounts(cluster=cluster.cluster_id, replaced=replaced, remaining=tuple(remaining)).stored(),
     )
 
 

@@ -6,19 +6,10 @@ which is hsmctl's stored record of what was fetched, verified and signed so far.
 The order follows the user guide (initialize-cluster, verify-hsm-identity): create the first HSM, fetch the CSR, verify
 the hardware, sign the CSR with the operator's CA, call InitializeCluster, activate. The SHA-256 of the CSR is stored,
 because CloudHSM makes a new CSR when it replaces the first HSM: the old signature is then refused.
-
-`authority` holds the step inputs that say which CA signs. Its entry `ca` is `file` for an existing CA or `new` for one
-to create, both with the paths `key`, `certificate` and perhaps `passphrase_file`. It is `token` for the `key` of that
-name on a PKCS#11 `token`, `offline` for a certificate that was signed elsewhere (the paths `signed` and `anchor`), and
-`context` for the CA in the settings.
-
-`identity` holds the inputs of the hardware check: the paths `aws_root` and `manufacturer_root`, or `skip` with the
-operator's reason. If it is empty, the root certificates come from the settings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -68,6 +59,63 @@ class InitializationStatus:
     """The next command, or what to wait for."""
     critical: str = ""
     """Why this state must not be left as it is; empty if it can."""
+
+
+class CaKind(StrEnum):
+    """Where the CA that signs a cluster's CSR has its key."""
+
+    FILE = "file"
+    NEW = "new"
+    """In a file that hsmctl creates."""
+    TOKEN = "token"  # noqa: S105 - a PKCS#11 token
+    OFFLINE = "offline"
+    """The operator brings the signed certificate."""
+    CONTEXT = "context"
+    """The lab's own CA."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _GivenOptions(Inputs):
+    """Options of which only the given ones are stored. `cluster up` hashes them, so their order must stay."""
+
+    def stored(self) -> dict[str, str]:
+        return {name: text for name, text in super().stored().items() if text}
+
+
+@dataclass(frozen=True, kw_only=True)
+class CaChoice(_GivenOptions):
+    """The CA that the options select, without secrets."""
+
+    ca: CaKind | None = None
+    token: str = ""
+    key: str = ""
+    """The path of the key file, or the key's name on `token`."""
+    certificate: str = ""
+    """The path of the CA's certificate; a token may hold it instead."""
+    name: str = ""
+    """The common name of a new CA."""
+    accepted: str = ""
+    """The reason given with --accept-software-ca."""
+    passphrase_file: str = ""
+    signed: str = ""
+    """The path of the cluster's certificate, once an offline CA has issued it."""
+    anchor: str = ""
+    """The path of an offline CA's own certificate."""
+
+    @property
+    def is_software(self) -> bool:
+        """Whether the key is in a file."""
+        return self.ca in (CaKind.FILE, CaKind.NEW)
+
+
+@dataclass(frozen=True, kw_only=True)
+class HardwareCheck(_GivenOptions):
+    """The paths of the root certificates that verify the hardware, if not those of the settings."""
+
+    aws_root: str = ""
+    manufacturer_root: str = ""
+    skip: str = ""
+    """The operator's reason for not verifying it."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -210,15 +258,15 @@ def certificate_warnings(end: datetime, anchor_end: datetime, now: datetime) -> 
     return (f"{warning}; AWS's guide signs it for 3652 days",)
 
 
-def check_ca_steps(authority: Mapping[str, str]) -> tuple[Step, ...]:
+def check_ca_steps(authority: CaChoice) -> tuple[Step, ...]:
     """Return the step that tests whether the chosen CA can sign; no step if the CA needs no secret."""
-    if authority.get("ca") in ("file", "new"):
+    if authority.is_software:
         says = "check the passphrase of the CA's key"
-    elif authority.get("ca") == "token":
+    elif authority.ca is CaKind.TOKEN:
         says = "log in to the cluster or token with the CA's key"
     else:
         return ()
-    return (Step(action=ClusterAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=authority),)
+    return (Step(action=ClusterAction.CHECK_CA, says=says, effect=Effect.WAIT, inputs=authority.stored()),)
 
 
 def fetch_step() -> Step:
@@ -235,44 +283,44 @@ def fetch_step() -> Step:
     )
 
 
-def verify_step(identity: Mapping[str, str]) -> Step:
+def verify_step(identity: HardwareCheck) -> Step:
     """Return the step that verifies the hardware, or records that this was skipped."""
     says = "verify both hardware certificate chains"
-    if "skip" in identity:
+    if identity.skip:
         says = "skip the hardware check (UNVERIFIED)"
-    return Step(action=ClusterAction.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity)
+    return Step(action=ClusterAction.VERIFY_IDENTITY, says=says, effect=Effect.WAIT, inputs=identity.stored())
 
 
 def verify_uses(step: Step) -> Uses:
     """Return the files or the setting from which a hardware check takes its root certificates."""
-    if "skip" in step.inputs:
+    identity = HardwareCheck.of(step.inputs)
+    if identity.skip:
         return Uses()
-    if step.inputs:
-        return Uses(files=tuple(step.inputs.values()))
+    if identity.aws_root:
+        return Uses(files=(identity.aws_root, identity.manufacturer_root))
     return Uses(settings=("hardware_roots",))
 
 
-def sign_step(authority: Mapping[str, str], description: str) -> Step:
+def sign_step(authority: CaChoice, description: str) -> Step:
     """Return the step that signs the CSR with the chosen CA."""
     return Step(
-        action=ClusterAction.SIGN_CSR, says=f"sign the HSM's CSR: {description}", effect=Effect.WAIT, inputs=authority
+        action=ClusterAction.SIGN_CSR,
+        says=f"sign the HSM's CSR: {description}",
+        effect=Effect.WAIT,
+        inputs=authority.stored(),
     )
 
 
 def sign_uses(step: Step) -> Uses:
     """Return the files, token and settings that the signing step needs."""
-    authority = step.inputs
-    file_inputs = ["certificate", "passphrase_file", "signed", "anchor"]
-    if "token" not in authority:  # on a token, the key is a name
-        file_inputs.insert(0, "key")
+    authority = CaChoice.of(step.inputs)
+    files = [authority.certificate, authority.passphrase_file, authority.signed, authority.anchor]
+    if not authority.token:  # on a token, the key is a name
+        files.insert(0, authority.key)
     settings: tuple[str, ...] = ()
-    if authority.get("ca") == "context":
+    if authority.ca is CaKind.CONTEXT:
         settings = ("customer_ca",)
-    return Uses(
-        files=tuple(authority.get(name, "") for name in file_inputs),
-        tokens=(authority.get("token", ""),),
-        settings=settings,
-    )
+    return Uses(files=tuple(files), tokens=(authority.token,), settings=settings)
 
 
 def submit_step(submission: Submission) -> Step:

@@ -16,6 +16,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.initialization import HardwareCheck
 
 _HOST_WAIVERS = ("--switch-client", "--allow-unreachable")
 
@@ -59,10 +60,11 @@ def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> C
         options["--hsms"] = counts[-1]
     options |= {check.waiver: check.waived for check in plan.preconditions if check.waiver in _HOST_WAIVERS}
     if cluster.state is ClusterState.UNINITIALIZED:
-        identity = next(step.inputs for step in plan.steps if step.action == ClusterAction.VERIFY_IDENTITY)
-        options["--aws-root"] = identity.get("aws_root", "")
-        options["--manufacturer-root"] = identity.get("manufacturer_root", "")
-        options["--skip-identity"] = identity.get("skip", "")
+        verifying = next(step for step in plan.steps if step.action == ClusterAction.VERIFY_IDENTITY)
+        identity = HardwareCheck.of(verifying.inputs)
+        options["--aws-root"] = identity.aws_root
+        options["--manufacturer-root"] = identity.manufacturer_root
+        options["--skip-identity"] = identity.skip
         options.setdefault("--trust-anchor", Blank("FILE"))
         options["--signed-cert"] = Blank("FILE")
     name = cluster.name if cluster.name == plan.confirmed_by else cluster.cluster_id

@@ -12,9 +12,9 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import was_restored_within
-from hsmctl.cluster.rules.client_ownership import ClusterAddresses
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
 from hsmctl.cluster.rules.parking import was_left_parked
@@ -106,7 +106,7 @@ class PlannedChange:
 
     @property
     def _earlier_addresses(self) -> tuple[str, ...]:
-        return ClusterAddresses.of(self.operation.plan.steps[-1].inputs).cluster_addresses
+        return ClusterAddresses.of(self.operation.plan.steps[-1].inputs).cluster_addresses or ()
 
     def _brings_up(self, cluster: Cluster) -> bool:
         """Return whether the cluster served no client before: it was not activated, or had no HSM on purpose."""

@@ -22,9 +22,10 @@ from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.client_options import ALLOW_STALE
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import WAITS_FOR
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.rules.count_gaps import (
     CountsByMinute,
@@ -58,11 +59,8 @@ class Removal:
     @property
     def inputs(self) -> dict[str, str]:
         """Return the stored form, for the check before a step; the HSMs in `joining` exist by then."""
-        keep = " ".join(f"{zone}={count}" for zone, count in sorted(self.keep.items()))
-        inputs = {"leaving": " ".join(sorted(self.hsm_ids)), "keep": keep}
-        if self.last:
-            inputs["last"] = self.last
-        return inputs
+        keep = tuple(f"{zone}={count}" for zone, count in sorted(self.keep.items()))
+        return _RemovalInputs(leaving=tuple(sorted(self.hsm_ids)), keep=keep, last=self.last or None).stored()
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
         """Count the ACTIVE HSMs that remain in each zone."""
@@ -79,11 +77,20 @@ class Removal:
         return names_active_hsm or sum(self.left(cluster).values()) < len(cluster.active_hsms)
 
 
+@dataclass(frozen=True, kw_only=True)
+class _RemovalInputs(Inputs):
+    leaving: tuple[str, ...] = ()
+    keep: tuple[str, ...] = ()
+    """ZONE=COUNT for each zone."""
+    last: str | None = None
+
+
 def removal_of(inputs: Mapping[str, str]) -> Removal:
     """Return the removal that `Removal.inputs` stored."""
-    pairs = (pair.rpartition("=") for pair in inputs.get("keep", "").split())
+    removal = _RemovalInputs.of(inputs)
+    pairs = (pair.rpartition("=") for pair in removal.keep)
     keep = {zone: int(count) for zone, _, count in pairs}
-    return Removal(hsm_ids=frozenset(inputs.get("leaving", "").split()), keep=keep, last=inputs.get("last", ""))
+    return Removal(hsm_ids=frozenset(removal.leaving), keep=keep, last=removal.last or "")
 
 
 def settled(cluster: Cluster) -> Precondition:
@@ -515,14 +522,13 @@ def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondit
     """Make a planned `most_keys_remain` wait for new counts before the deletion.
 
     This is for a deletion before which hsmctl cannot list all keys. Only the counts can show that such keys would be
-    lost, and the counts that were read for the plan may be older than the loss. The input `AWAITS_COUNTS` tells the
-    repeated check to wait, and `WAITS_FOR` says what it waits for.
+    lost, and the counts that were read for the plan may be older than the loss.
 
     Args:
         unchecked_reason: The operator's reason for going on if no new counts arrive; it may be empty.
     """
     new_counts = "CloudWatch to count the keys again, which takes a few minutes"
-    check = replace(check, inputs={**check.inputs, AWAITS_COUNTS: unchecked_reason, WAITS_FOR: new_counts})
+    check = check.with_inputs(CheckMarks(awaits_counts=unchecked_reason, waits_for=new_counts))
     if not check.holds:
         return check
     why = "still to be checked: the deletion waits a few minutes for counts that are newer than its start"

@@ -15,6 +15,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
@@ -82,11 +83,12 @@ def zone_doubts(
         if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REFUSAL_COUNTS_FOR:
             continue
         for record in operation.steps:
-            zone = record.step.inputs.get("zone", "")
+            ordered = StepHsm.of(record.step.inputs)
+            zone = ordered.zone
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
             error_closed_operation = bool(record.error) and record.error == operation.reason
-            if record.state is StepState.DONE and record.step.inputs.get("name") in record.found:
+            if record.state is StepState.DONE and ordered.name in record.found:
                 reasons.pop(zone, None)
             elif error_closed_operation and record.step.action == ClusterAction.CREATE_HSM:
                 reasons.pop(zone, None)

@@ -34,7 +34,13 @@ from hsmctl.cli.table import details
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import MonitoringResult, Page, View
 from hsmctl.cluster.output_kinds import CSR_FILE, NEW_CA_KEY
-from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
+from hsmctl.cluster.rules.initialization import (
+    CaChoice,
+    CaKind,
+    HardwareCheck,
+    InitializationStatus,
+    InitializationStep,
+)
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.initialization import Initializations
@@ -122,25 +128,15 @@ _CA_OPTION_NAMES = (
 )
 
 
-def _parse_ca_options(session: Session, option_values: Mapping[str, object], *, partly: bool) -> dict[str, str]:
-    """Return the selected CA as the mapping that plans store; the key `ca` is its kind.
-
-    The kind `file` has the paths `key` and `certificate`, and `new` also the `name` of the CA to create. Both may have
-    `passphrase_file`, and `accepted`, the reason given with --accept-software-ca. The kind `token` has the `token`, the
-    name of its `key`, and perhaps a `certificate` file. The kind `offline` has the CA's certificate file as `anchor`,
-    and the cluster's as `signed` once there is one.
-
-    In the lab (`own_secrets`), the default is the kind `context`, the lab's own CA. With `partly`, the result is empty
-    if no CA is selected.
+def _parse_ca_options(session: Session, option_values: Mapping[str, object], *, partly: bool) -> CaChoice:
+    """Return the selected CA; the lab's default is its own. With `partly`, none need be selected.
 
     Raises UsageError if the options do not fit together.
     """
     options = {name: _stored_text(value) for name, value in option_values.items() if value}
-    key_file_inputs = {}
-    if "accept_software_ca" in options:
-        key_file_inputs["accepted"] = options["accept_software_ca"]
-    if "ca_passphrase_file" in options:
-        key_file_inputs["passphrase_file"] = options["ca_passphrase_file"]
+    software = CaChoice(
+        accepted=options.get("accept_software_ca", ""), passphrase_file=options.get("ca_passphrase_file", "")
+    )
     ca_sources = [name for name in ("ca_key", "ca_key_out", "signed_cert") if name in options]
     if len(ca_sources) > 1:
         flags = " and ".join(f"--{name.replace('_', '-')}" for name in ca_sources)
@@ -148,18 +144,18 @@ def _parse_ca_options(session: Session, option_values: Mapping[str, object], *, 
     if "ca_token" in options:
         return _parse_token_ca_options(session, options)
     if "ca_key" in options and "ca_cert" in options:
-        return {"ca": "file", "key": absolute(options["ca_key"]), "certificate": options["ca_cert"], **key_file_inputs}
+        return replace(software, ca=CaKind.FILE, key=absolute(options["ca_key"]), certificate=options["ca_cert"])
     if "ca_key_out" in options:
         key = options["ca_key_out"]
-        return {"ca": "new", "key": key, "certificate": f"{key}.crt", "name": options["ca_name"], **key_file_inputs}
+        return replace(software, ca=CaKind.NEW, key=key, certificate=f"{key}.crt", name=options["ca_name"])
     if "signed_cert" in options and "trust_anchor" in options:
-        return {"ca": "offline", "signed": options["signed_cert"], "anchor": options["trust_anchor"]}
+        return CaChoice(ca=CaKind.OFFLINE, signed=options["signed_cert"], anchor=options["trust_anchor"])
     if partly and not ca_sources and "trust_anchor" in options:
-        return {"ca": "offline", "anchor": options["trust_anchor"]}
+        return CaChoice(ca=CaKind.OFFLINE, anchor=options["trust_anchor"])
     if not ca_sources and session.connection.context.conveniences.own_secrets:
-        return {"ca": "context"}
+        return CaChoice(ca=CaKind.CONTEXT)
     if partly and not ca_sources:
-        return {}
+        return CaChoice()
     raise UsageError(
         "no CA given", "a CA is needed to sign the CSR", "--ca-key FILE --ca-cert FILE, or --ca-token NAME --ca-key KEY"
     )
@@ -171,8 +167,8 @@ def _stored_text(option_value: object) -> str:
     return str(option_value)
 
 
-def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dict[str, str]:
-    """Return the mapping for a CA whose key is on a PKCS#11 token or in another cluster.
+def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> CaChoice:
+    """Return a CA whose key is on a PKCS#11 token or in another cluster.
 
     --ca-token is the name of one of the context's tokens, or the name or id of a cluster. `KeyName.parse` and
     `replicas.token` are called only for their errors, so that a wrong name is refused before anything is done.
@@ -198,10 +194,7 @@ def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> dic
     elif token not in token_names:
         why = f"tokens of the context: {', '.join(token_names) or 'none'}; the name of a cluster works too"
         raise NotFound(f"no token {options['ca_token']}", why, Command("config show", cluster=None))
-    choice = {"ca": "token", "token": token, "key": options["ca_key"]}
-    if "ca_cert" in options:
-        choice["certificate"] = options["ca_cert"]
-    return choice
+    return CaChoice(ca=CaKind.TOKEN, token=token, key=options["ca_key"], certificate=options.get("ca_cert", ""))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -240,11 +233,7 @@ class CsrRow:
 
 
 def identity_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options that say how the hardware is verified; the command gets them as `identity`.
-
-    That mapping has the paths `aws_root` and `manufacturer_root`, or the reason for not verifying under `skip`. It is
-    empty if the context's root certificates are to be used.
-    """
+    """Add the options that say how the hardware is verified; the command gets them as `identity`."""
 
     @functools.wraps(function)
     def call(
@@ -252,10 +241,9 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
     ) -> int:
         if (aws_root is None) != (manufacturer_root is None):
             raise UsageError("root certificates", "only one was given", "give both --aws-root and --manufacturer-root")
-        root_paths = {"aws_root": aws_root, "manufacturer_root": manufacturer_root}
-        identity = {name: absolute(path) for name, path in root_paths.items() if path}
-        if skip_identity:
-            identity = {"skip": skip_identity}
+        identity = HardwareCheck(skip=skip_identity)
+        if aws_root and manufacturer_root and not skip_identity:
+            identity = HardwareCheck(aws_root=absolute(aws_root), manufacturer_root=absolute(manufacturer_root))
         return function(*values, identity=identity, **others)
 
     for option in (
@@ -293,8 +281,8 @@ def identity_options(function: Callable[..., int]) -> Callable[..., int]:
 def run(
     session: Session,
     cluster: str | None,
-    identity: dict[str, str],
-    authority: dict[str, str],
+    identity: HardwareCheck,
+    authority: CaChoice,
     allow_unreachable: str,
     options: ChangeOptions,
 ) -> int:
@@ -337,11 +325,11 @@ def csr(session: Session, cluster: str | None, out: Path | None, break_glass: st
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @identity_options
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
-def verify(session: Session, cluster: str | None, identity: dict[str, str], break_glass: str) -> int:
+def verify(session: Session, cluster: str | None, identity: HardwareCheck, break_glass: str) -> int:
     """Verify that the first HSM is genuine hardware. Possible only before `submit`."""
     begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)
-    session.connection.use(Initializations).verify(selected, identity, identity.get("skip", ""))
+    session.connection.use(Initializations).verify(selected, identity)
     session.out.changed = True
     return _show_status(session, selected)
 
@@ -355,7 +343,7 @@ def verify(session: Session, cluster: str | None, identity: dict[str, str], brea
 @click.argument("cluster", type=CLUSTER_NAME, required=False)
 @authority_options
 @click.option("--break-glass", metavar="REASON", default="", help="Reason for changing a protected context (logged).")
-def sign(session: Session, cluster: str | None, authority: dict[str, str], break_glass: str) -> int:
+def sign(session: Session, cluster: str | None, authority: CaChoice, break_glass: str) -> int:
     """Sign the CSR with your CA. An offline CA's certificate is given with --signed-cert."""
     begin_change(session, ChangeOptions(break_glass=break_glass))
     selected = _select_cluster(session, cluster)

@@ -40,6 +40,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.cluster.commands.cluster_change import creation_options
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.cluster.rules.cluster_steps import NewCluster
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.cluster.safety_checks import Waivers
 from hsmctl.connection import Connection
@@ -131,8 +132,8 @@ def up(
     new: NewCluster,
     backup: str,
     peers: tuple[str, ...],
-    identity: dict[str, str],
-    authority: dict[str, str],
+    identity: HardwareCheck,
+    authority: CaChoice,
     waivers: Waivers,
     options: ChangeOptions,
     **texts: str,
@@ -164,10 +165,8 @@ def up(
     if str(texts["csr_out"]) == "-":
         fix = "name a file; " + Command("cluster init csr", cluster=name) + " prints the CSR later"
         raise UsageError("--csr-out -", "the step that writes it may run in a resumed operation", fix)
-    # `authority` describes the CA that signs the CSR: its kind under `ca`, and its files. `identity` has the root
-    # certificates that verify the hardware.
     csr_out = ""
-    if authority.get("ca") == "offline":
+    if authority.ca is CaKind.OFFLINE:
         csr_out = absolute(str(texts["csr_out"] or f"{name}.csr"))
     texts["csr_out"] = csr_out
     new = replace(new, backup=backup)

@@ -1,14 +1,8 @@
-"""Opens the CA that signs a cluster's CSR, as the options of `cluster init` or `cluster up` selected it.
-
-The selection (`CaChoice`) is a mapping of strings without secrets, because the journal of an operation stores it. Its
-key `ca` is the kind: `file` (an encrypted key file), `new` (a key file that hsmctl creates), `token` (a key on a
-PKCS#11 token), `offline` (the operator brings the signed certificate) or `context` (the lab's own CA). The other keys,
-such as `key` and `certificate`, depend on the kind. The first two kinds are "software" CAs.
-"""
+"""Opens the CA that signs a cluster's CSR, as the options of `cluster init` or `cluster up` selected it."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -22,6 +16,7 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.cluster.output_kinds import NEW_CA_FILE, NEW_CA_KEY
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.connection import Connection, Service
 from hsmctl.initialization.authority import Authority
 from hsmctl.initialization.io.ca_folder import SoftwareAuthority
@@ -29,13 +24,6 @@ from hsmctl.initialization.token_ca import TokenAuthority
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key_name import KeyName
 
-CaChoice = Mapping[str, str]
-"""The selected CA, by these keys besides `ca`. `key` is the path of the key file or, for a token, the key's name on
-`token`. `certificate` is the path of the CA's certificate, and `name` the common name of a new CA. A software CA may
-have `passphrase_file`, and `accepted`, the reason given with --accept-software-ca. An offline CA has its own
-certificate's path as `anchor`, and that of the cluster's certificate as `signed`."""
-
-_SOFTWARE = ("file", "new")
 _HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --signed-cert FILE"
 
 
@@ -46,10 +34,10 @@ def make_passphrase_reader(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoic
     """
 
     def read(choice: CaChoice) -> Secret:
-        if choice["ca"] == "file":
-            _check_encrypted(choice["key"])
-        file = choice.get("passphrase_file")
-        prompt = Prompt(PromptKind.PASSPHRASE, choice["key"])
+        if choice.ca is CaKind.FILE:
+            _check_encrypted(choice.key)
+        file = choice.passphrase_file
+        prompt = Prompt(PromptKind.PASSPHRASE, choice.key)
         if file:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
         passphrase = ask(prompt)
@@ -71,7 +59,7 @@ def _check_encrypted(path: str) -> None:
 
 
 def _has_new_key(choice: CaChoice) -> bool:
-    return choice["ca"] == "new" and not Path(choice["key"]).exists()
+    return choice.ca is CaKind.NEW and not Path(choice.key).exists()
 
 
 class NamedAuthorities(Service):
@@ -95,23 +83,23 @@ class NamedAuthorities(Service):
         from hsmctl.cluster.io.ca_signing import create_ca, matching_key
 
         self._check_software_ca_allowed(choice)
-        key = Path(choice["key"])
-        certificate = Path(choice["certificate"])
+        key = Path(choice.key)
+        certificate = Path(choice.certificate)
         if key.resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
             raise UsageError(
                 f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
             )
         if unfinished_ca and key.is_file():
             if not certificate.exists():
-                key_pem = _read_as_pem(choice["key"], _read_pem_blocks).encode()
+                key_pem = _read_as_pem(choice.key, _read_pem_blocks).encode()
                 matching_key(unfinished_ca.encode(), key_pem, self._passphrase(choice))
                 write_output(certificate, NEW_CA_FILE, unfinished_ca.encode())
                 return
-            if _read_as_pem(choice["certificate"]) == unfinished_ca:
+            if _read_as_pem(choice.certificate) == unfinished_ca:
                 return
         check_outputs((key, NEW_CA_KEY))
         certificate_pem, encrypted_key = create_ca(
-            choice["name"], self._passphrase(choice), self.clock.now(), rsa_key=False
+            choice.name, self._passphrase(choice), self.clock.now(), rsa_key=False
         )
         remember(certificate_pem.decode())
         write_output(key, NEW_CA_KEY, encrypted_key)
@@ -126,18 +114,18 @@ class NamedAuthorities(Service):
 
         Raises UsageError if no CA is selected.
         """
-        if choice.get("ca") in _SOFTWARE:
+        if choice.is_software:
             self._check_software_ca_allowed(choice)
-        if choice.get("ca") == "file" and Path(choice["key"]).is_file():  # a plan can be made without the key
-            _check_encrypted(choice["key"])
-        match choice.get("ca"):
-            case "context" if (authority := self.use(lab_authority)) is not None:
+        if choice.ca is CaKind.FILE and Path(choice.key).is_file():  # a plan can be made without the key
+            _check_encrypted(choice.key)
+        match choice.ca:
+            case CaKind.CONTEXT if (authority := self.use(lab_authority)) is not None:
                 return authority
-            case "file" | "new":
+            case CaKind.FILE | CaKind.NEW:
                 return _FileAuthority(choice, self._passphrase, self.clock)
-            case "token":
+            case CaKind.TOKEN:
                 return self._open_token_ca(choice)
-            case "offline":
+            case CaKind.OFFLINE:
                 return _OfflineAuthority(choice)
         raise UsageError("no CA given", "a CA is needed to sign the CSR", _HINT)
 
@@ -151,59 +139,59 @@ class NamedAuthorities(Service):
         """
         from hsmctl.cluster.io.ca_signing import matching_key
 
-        if choice.get("ca") == "token":
+        if choice.ca is CaKind.TOKEN:
             self._open_token_ca(choice).check()
-        if choice.get("ca") not in _SOFTWARE:
+        if not choice.is_software:
             return
         self._check_software_ca_allowed(choice)
-        if choice["ca"] == "new":
+        if choice.ca is CaKind.NEW:
             self._passphrase(choice)
         else:
-            key = _read_as_pem(choice["key"], _read_pem_blocks).encode()
-            matching_key(_read_as_pem(choice["certificate"], _read_chain).encode(), key, self._passphrase(choice))
+            key = _read_as_pem(choice.key, _read_pem_blocks).encode()
+            matching_key(_read_as_pem(choice.certificate, _read_chain).encode(), key, self._passphrase(choice))
 
     def secrets(self, choice: CaChoice) -> Iterator[StepSecret]:
         """Yield the PIN or passphrase that using the CA may prompt for, so that it can be asked in advance."""
         connection = self.connection
-        if choice.get("ca") == "token":
-            token = partial(connection.replicas.token, choice["token"])
+        if choice.ca is CaKind.TOKEN:
+            token = partial(connection.replicas.token, choice.token)
             yield StepSecret(
                 read=lambda: connection.logins.get(token()),
                 test=partial(self.check_usable, choice),
             )
-        elif choice.get("ca") in _SOFTWARE and not choice.get("passphrase_file"):
+        elif choice.is_software and not choice.passphrase_file:
             yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice))
 
     def known_certificate(self, choice: CaChoice) -> str | None:
         """Return the CA's certificate or chain in PEM if it can be read without a login; otherwise None."""
-        if choice.get("ca") == "new":
+        if choice.ca is CaKind.NEW:
             return None
-        input_name = "anchor" if choice.get("ca") == "offline" else "certificate"
-        if path := choice.get(input_name):
+        path = choice.anchor if choice.ca is CaKind.OFFLINE else choice.certificate
+        if path:
             return _read_as_pem(path, _read_chain)
         return None
 
     def describe(self, choice: CaChoice) -> str:
         """Return a description of the CA for people, such as `software CA /media/ca/ca.key`."""
         descriptions = {
-            "context": "the context's CA",
-            "file": f"software CA {choice.get('key')}",
-            "token": f"CA key {choice.get('key')} on {choice.get('token')}",
-            "new": f"new software CA {choice.get('key')}",
-            "offline": "offline CA",
+            CaKind.CONTEXT: "the context's CA",
+            CaKind.FILE: f"software CA {choice.key}",
+            CaKind.TOKEN: f"CA key {choice.key} on {choice.token}",
+            CaKind.NEW: f"new software CA {choice.key}",
+            CaKind.OFFLINE: "offline CA",
         }
-        return descriptions.get(choice.get("ca", ""), "no CA")
+        return descriptions[choice.ca] if choice.ca else "no CA"
 
     def _open_token_ca(self, choice: CaChoice) -> TokenAuthority:
         """Return a CA whose key is on a token; without a certificate file, the token holds the certificate too."""
         anchor = ""
-        if "certificate" in choice:
-            anchor = _read_as_pem(choice["certificate"], _read_chain)
+        if choice.certificate:
+            anchor = _read_as_pem(choice.certificate, _read_chain)
         return TokenAuthority(
             certificates=self.use(KeyCertificates),
             journal=self.journal,
-            replica=self.connection.replicas.token(choice["token"]),
-            key=KeyName.parse(choice["key"]),
+            replica=self.connection.replicas.token(choice.token),
+            key=KeyName.parse(choice.key),
             anchor=anchor,
         )
 
@@ -211,7 +199,7 @@ class NamedAuthorities(Service):
         return make_passphrase_reader(lambda prompt: self.connection.logins.secret_for_change(prompt, None))(choice)
 
     def _check_software_ca_allowed(self, choice: CaChoice) -> None:
-        if self.context.protect and not choice.get("accepted"):
+        if self.context.protect and not choice.accepted:
             raise Denied(
                 "a software CA",
                 "the context is protected, and a key file can be copied",
@@ -229,13 +217,13 @@ class _FileAuthority:
 
     def certificate(self) -> str:
         """Return the CA's certificate, or its chain up to the root, in PEM."""
-        return _read_as_pem(self._choice["certificate"], _read_chain)
+        return _read_as_pem(self._choice.certificate, _read_chain)
 
     def sign(self, csr: str) -> str:
         """Sign the CSR, and return the certificate in PEM."""
         from hsmctl.cluster.io.ca_signing import sign_csr
 
-        key = _read_as_pem(self._choice["key"], _read_pem_blocks).encode()
+        key = _read_as_pem(self._choice.key, _read_pem_blocks).encode()
         return sign_csr(csr, self.certificate().encode(), key, self._passphrase(self._choice), self._clock.now())
 
 
@@ -247,11 +235,11 @@ class _OfflineAuthority:
 
     def certificate(self) -> str:
         """Return the trust anchor in PEM."""
-        return _read_as_pem(self._choice["anchor"], _read_chain)
+        return _read_as_pem(self._choice.anchor, _read_chain)
 
     def sign(self, csr: str) -> str:  # noqa: ARG002 - already signed; the caller compares it with the CSR
         """Return the certificate that the offline CA signed, in PEM."""
-        return _read_as_pem(self._choice["signed"])
+        return _read_as_pem(self._choice.signed)
 
 
 def _read_chain(path: Path) -> str:

@@ -7,7 +7,6 @@ which imports the slow `cryptography`, is imported only when something is verifi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from io import BytesIO
 from pathlib import Path
 from zipfile import BadZipFile, ZipFile, is_zipfile
@@ -16,6 +15,7 @@ from hsmctl.aws.cluster import Certificates
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import LARGEST, read_bytes
+from hsmctl.cluster.rules.initialization import HardwareCheck
 from hsmctl.connection import Service
 from hsmctl.state.rules.initialization import HardwareStatement
 
@@ -80,15 +80,11 @@ def _read_root_certificates(path: Path) -> list[bytes]:
 class HardwareRoots(Service):
     """The root certificates of AWS and of the HSM's manufacturer."""
 
-    def verifier(self, roots: Mapping[str, str]) -> HardwareVerifier | None:
-        """Return a verifier for the root files in `roots`, or else the context's; None if neither has both.
-
-        Args:
-            roots: The paths under the keys `aws_root` and `manufacturer_root`.
-        """
-        if "aws_root" in roots and "manufacturer_root" in roots:
-            aws_root = Path(roots["aws_root"])
-            manufacturer_root = Path(roots["manufacturer_root"])
+    def verifier(self, roots: HardwareCheck) -> HardwareVerifier | None:
+        """Return a verifier for the root files in `roots`, or else the context's; None if neither has both."""
+        if roots.aws_root and roots.manufacturer_root:
+            aws_root = Path(roots.aws_root)
+            manufacturer_root = Path(roots.manufacturer_root)
         elif len(self.context.hardware_roots) == 2:
             aws_root, manufacturer_root = self.context.hardware_roots
         else:

@@ -20,10 +20,14 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
+from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster, create_cluster_step, wait_cluster_step
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, check_created, create_step, wait_step, with_old_addresses
 from hsmctl.cluster.rules.initialization import (
+    CaChoice,
+    CaKind,
+    HardwareCheck,
     Submission,
     check_ca_steps,
     fetch_step,
@@ -124,13 +128,10 @@ class UpTarget:
     hsms: int
     new: NewCluster
     """Used if the cluster does not exist."""
-    authority: Mapping[str, str]
-    """The selected CA. The key `ca` is its kind: `file`, `new`, `token` or `offline`, for example. For an offline CA,
-    the key `signed` is present once the operator has given the signed cluster certificate."""
+    authority: CaChoice
     authority_words: str
     """A description of the CA for the plan's text."""
-    identity: Mapping[str, str] = field(default_factory=dict)
-    """The root certificates for verifying the hardware or, under `skip`, the reason not to verify it."""
+    identity: HardwareCheck = field(default_factory=HardwareCheck)
     admin: PlannedUser
     users: tuple[PlannedUser, ...] = ()
     """The users besides the first admin that the cluster may lack."""
@@ -186,7 +187,7 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
         first_hsm = hsm_steps[:1]
         more_hsms = hsm_steps[1:]
     creation_steps = (*_cluster_steps(cluster, target), *_first_hsm_steps(cluster, first_hsm))
-    awaits_offline_ca = target.authority.get("ca") == "offline" and "signed" not in target.authority
+    awaits_offline_ca = target.authority.ca is CaKind.OFFLINE and not target.authority.signed
     if needs_signature(cluster) and awaits_offline_ca:
         says = f"write the CSR to {target.ending.csr_out}, and stop until the offline CA has signed it"
         export = Step(action=UpAction.EXPORT_CSR, says=says, inputs=target.ending.stored() | target.later.stored())
@@ -353,7 +354,7 @@ def group_steps_by_stage(steps: tuple[Step, ...]) -> dict[UpStage, list[int]]:
     stage = UpStage.CLUSTER
     for number, step in enumerate(steps, 1):
         if step.action in (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM):
-            stage = UpStage.FIRST_HSM if step.inputs["name"] == _FIRST_HSM else UpStage.MORE_HSMS
+            stage = UpStage.FIRST_HSM if StepHsm.of(step.inputs).name == _FIRST_HSM else UpStage.MORE_HSMS
         elif stage != UpStage.MORE_HSMS or step.action == UpAction.CHECK_SYNC:
             stage = _STAGES.get(step.action, stage)
         numbers_by_stage.setdefault(stage, []).append(number)

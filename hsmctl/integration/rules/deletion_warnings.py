@@ -13,12 +13,13 @@ from typing import Any
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.summary import JournalSummary
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import BackupAction
 from hsmctl.integration.rules.integration import Integration, Product
 from hsmctl.integration.rules.oracle import DATA_LOSS, MASTER_KEY
-from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.key.rules.change_steps import KeyAction, StepKeyName
 from hsmctl.key.rules.share_checks import ShareInputs
 from hsmctl.token.rules.key import text
 
@@ -76,13 +77,9 @@ def _integrations_in_use(records: Iterable[_Record]) -> list[_Record]:
 
 
 def _step_warnings(plan: Plan, step: Step, integrations: Iterable[_Record]) -> Iterator[str]:
-    """Yield the warnings about one step.
-
-    A key whose label begins with `MASTER_KEY` is a master key of Oracle TDE, and gets a warning even if no integration
-    is known to use it. Each integration that depends on the step gets one too. For Oracle it adds that the database
-    could never be decrypted again (`DATA_LOSS`), unless the step only changes a password.
-    """
-    if step.action in _KEY_ACTIONS and (label := bytes.fromhex(step.inputs.get("label", ""))).startswith(MASTER_KEY):
+    """Yield the warnings about one step. A master key of Oracle gets one even if no known integration uses it."""
+    label = bytes.fromhex(StepKeyName.of(step.inputs).label) if step.action in _KEY_ACTIONS else b""
+    if label.startswith(MASTER_KEY):
         yield f"{text(label)} is a master key of Oracle TDE: {DATA_LOSS}"
     for record in integrations:
         if dependency := _describe_dependency(plan, step, record):
@@ -96,11 +93,11 @@ def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
     Args:
         record: A journal record with the fields of `journal_fields`.
     """
-    inputs = step.inputs
     if step.action in _KEY_ACTIONS:
-        uses_key = [inputs.get("label"), inputs.get("id")] in record.get("keys", ())
+        key = StepKeyName.of(step.inputs)
+        uses_key = [key.label, key.id] in record.get("keys", ())
         if uses_key:
-            return f"uses the key {text(bytes.fromhex(inputs['label']))}"
+            return f"uses the key {text(bytes.fromhex(key.label))}"
         return ""
     if step.action == BackupAction.DELETE_BACKUP:
         is_database = record.get("product") == Product.ORACLE and record.get("cluster_id")
@@ -112,13 +109,14 @@ def _describe_dependency(plan: Plan, step: Step, record: _Record) -> str:
     if step.action == ClusterAction.DELETE_CLUSTER:
         return "has its keys in this cluster"
     if step.action == KeyAction.UNSHARE_KEY:
-        user = ShareInputs.of(inputs).with_user
+        user = ShareInputs.of(step.inputs).with_user
         labels = [text(bytes.fromhex(label)) for label, _ in record.get("keys", ())]
         if user.lower() == str(record.get("user")).lower() and step.key_label in labels:
             return f"uses the key {step.key_label} as {user}"
         return ""
-    if inputs.get("name", "").lower() != str(record.get("user")).lower():
+    user = StepUser.of(step.inputs).name
+    if user.lower() != str(record.get("user")).lower():
         return ""
     if step.action == AccessAction.CHANGE_PASSWORD:
-        return f"logs in as {inputs['name']}, and can lock this user until it has the new password"
-    return f"uses the keys of {inputs['name']}"
+        return f"logs in as {user}, and can lock this user until it has the new password"
+    return f"uses the keys of {user}"

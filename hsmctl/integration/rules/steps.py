@@ -47,7 +47,7 @@ class IntegrationAction(StrEnum):
 
 
 @dataclass(frozen=True, kw_only=True)
-class _ChangeInputs(Inputs):
+class IntegrationInputs(Inputs):
     """The stored form of an `IntegrationChange`.
 
     `integration` and `before` are records as JSON; `before` is empty for a new integration. `removes`, `running` and
@@ -93,7 +93,7 @@ class IntegrationChange:
     @classmethod
     def of(cls, step: Step, earlier_results: Mapping[str, str]) -> IntegrationChange:
         """Rebuild the change from a step's inputs, with the certificates that earlier steps have issued."""
-        inputs = _ChangeInputs.of(step.inputs)
+        inputs = IntegrationInputs.of(step.inputs)
         planned = parse_record(inputs.integration)
         keys = (
             replace(key, certificate=earlier_results.get(f"{key.kind}.crt", key.certificate)) for key in planned.keys
@@ -115,7 +115,7 @@ class IntegrationChange:
 
     def attach_to_step(self, step: Step) -> Step:
         """Return the step with this change added to its inputs, from which `of` reads it back."""
-        inputs = _ChangeInputs(
+        inputs = IntegrationInputs(
             integration=format_record(self.integration),
             before=format_record(self.before) if self.before else "",
             removes="yes" if self.removes else "",

@@ -22,7 +22,7 @@ from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition, Step
-from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
 from hsmctl.connection import Service
@@ -160,7 +160,7 @@ class Admins(Service):
 
         No password is used. The precondition fails if the user does not exist, is locked, differs between HSMs or has
         another role. For a user with MFA, it also fails if no key is given or the key file is unusable. A missing key
-        is marked `ONLY_FOR_HSMCTL`, because it would not stop the operator from making the change by hand.
+        is marked `only_for_hsmctl`, because it would not stop the operator from making the change by hand.
 
         An MFA key that differs from the last one that the journal recorded for the user gives an unknown result, with
         which the plan may go on.
@@ -185,7 +185,11 @@ class Admins(Service):
             return ()
         if not access.admin_key:
             why = "it uses MFA, and no key is given"
-            return (replace(obstacle, why=why, fix=self._key_advice(access), inputs={ONLY_FOR_HSMCTL: "yes"}),)
+            return (
+                replace(
+                    obstacle, why=why, fix=self._key_advice(access), inputs=CheckMarks(only_for_hsmctl=True).stored()
+                ),
+            )
         try:
             key_fingerprint = self.key_fingerprint(access.admin_key)
         except (Denied, UsageError) as error:

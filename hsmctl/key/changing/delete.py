@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from hsmctl.base.command import SAME_CLUSTER, Command, waive
@@ -17,6 +17,7 @@ from hsmctl.base.text_format import list_names, pluralize, printable
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact, finish_by_sync_check
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import PLAN_AGAIN, Plan, Precondition, Step
 from hsmctl.cluster.certificate_notes import CertificateNotes
@@ -37,6 +38,7 @@ from hsmctl.key.rules.change_steps import (
     DISABLE_INSTEAD,
     DISABLING_RECORDS,
     QUARANTINE,
+    ChangeInputs,
     Disabled,
     KeyAction,
     delete_step,
@@ -63,8 +65,14 @@ from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
 LAST_UNWRAPPER_WAIVER = "--allow-last-unwrapper"
-_BY_REFERENCE = "by_reference"
-"""The input that marks a deletion with cloudhsm-cli."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _DeletionRoute(Inputs):
+    by_reference: bool = False
+    """Whether cloudhsm-cli deletes the key."""
+    through_host: bool = False
+    """Whether the library, if it deletes the key, runs on a client host."""
 
 
 class KeyDeletion(Service):
@@ -99,14 +107,12 @@ class KeyDeletion(Service):
         )
         cli_references = {name.reference for name in scope.names if name.twin or not name.uri.label}
         steps = tuple(
-            replace(step, inputs={**step.inputs, _BY_REFERENCE: "yes"})
-            if step.inputs.get("reference") in cli_references
-            else step
+            step.with_inputs(_DeletionRoute(by_reference=ChangeInputs.of(step.inputs).reference in cli_references))
             for step in steps
         )
         reports = self.use(ChangePlanning).reports(replica, selected, seconds)
         if reports and replica.is_implied:
-            steps = tuple(replace(step, inputs={**step.inputs, "through_host": "yes"}) for step in steps)
+            steps = tuple(step.with_inputs(_DeletionRoute(through_host=True)) for step in steps)
         preconditions = list(owner_checks(reports, self.connection.logins.get(replica).user.lower()))
         halves = [key for key in selected if key.identity.object_class in HALVES]
         if replica.cluster_id:
@@ -174,13 +180,13 @@ class KeyDeletion(Service):
             search.find_one_more("unwrap")
 
     def _check_deletion_again(self, steps: Sequence[Step], operation: Operation) -> Iterator[Precondition]:
-        cli_steps = [step for step in steps if _BY_REFERENCE in step.inputs]
+        cli_steps = [step for step in steps if _DeletionRoute.of(step.inputs).by_reference]
         with self.use(PlannedTokens).open_step_token(steps[0], operation.found) as (replica, token):
             search = KeySearch.for_token(token)
             namesakes = search.find_again([key_of_inputs(step.inputs) for step in steps])
             self._find_other_unwrapper(search)
             token_identity = permanent_identity(replica, token)
-        library_keys = (key_of_inputs(step.inputs) for step in steps if _BY_REFERENCE not in step.inputs)
+        library_keys = (key_of_inputs(step.inputs) for step in steps if not _DeletionRoute.of(step.inputs).by_reference)
         planned = {(key.identity, key.material) for key in library_keys}
         selected = [key for key in namesakes if (key.identity, key.material) in planned]
         if cli_steps:
@@ -286,7 +292,7 @@ class KeyDeletion(Service):
         key = key_of_inputs(step.inputs)
         yield f"deleting {key.title}"
         accepted = f"the token accepted the deletion of {key.title}"
-        if _BY_REFERENCE in step.inputs:
+        if _DeletionRoute.of(step.inputs).by_reference:
             replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
             with self.use(ClusterKeys).session(replica, seconds_left()) as (_, session):
                 if not is_same_key(report_by_reference(session, key.reference), key):
@@ -334,7 +340,7 @@ class KeyDeletion(Service):
         """
         key = key_of_inputs(step.inputs)
         replica = self.use(PlannedTokens).replica(step.inputs, results.get("cluster_id"))
-        if _BY_REFERENCE in step.inputs:
+        if _DeletionRoute.of(step.inputs).by_reference:
             remains = any(self.use(ClusterKeys).reports(replica, [key], seconds_left()))
         else:
             remains = bool(self.use(ChangePlanning).find_same(step, results, key))
@@ -357,9 +363,9 @@ def _shared_keys_warning(reports: Sequence[ReportedKey | None]) -> str:
 
 def _deletion_impact(step: Step) -> Impact:
     impact = Impact.FINAL | Impact.DELETES
-    if _BY_REFERENCE in step.inputs:
+    if _DeletionRoute.of(step.inputs).by_reference:
         impact |= Impact.THROUGH_CLI
-    elif step.inputs.get("through_host"):
+    elif _DeletionRoute.of(step.inputs).through_host:
         impact |= Impact.THROUGH_LIBRARY
     return impact
 

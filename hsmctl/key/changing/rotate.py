@@ -32,7 +32,6 @@ from hsmctl.change.rules.impact import Impact, finish_by_sync_check
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.change.rules.precondition import BY_HAND
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import find
 from hsmctl.key.changing.attribute_step import AttributeSteps, change_uses
@@ -272,7 +271,7 @@ class KeyRotation(Service):
         take_over = [_rename_step(create, identity, label, scope.bundle) for identity, label in new_labels.items()]
         still_free = FreeLabelsInputs(free_labels=tuple(sorted({label.hex() for label in future_labels.values()})))
         if not scope.allow_duplicate:
-            take_over[0] = replace(take_over[0], inputs={**take_over[0].inputs, **still_free.stored()})
+            take_over[0] = take_over[0].with_inputs(still_free)
         try:
             for label in new_labels.values():
                 check_can_rename_to(scope.replicas[0], label)
@@ -551,7 +550,7 @@ class KeyRotation(Service):
 def _add_label_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:
     """Return the step with the check that only keys with these ids have this label."""
     claim = _LabelClaim(claimed_label=label.hex(), allowed_ids=tuple(map(_id_text, allowed_ids)))
-    return replace(step, inputs={**step.inputs, **claim.stored()})
+    return step.with_inputs(claim)
 
 
 def _id_text(key_id: bytes) -> str:
@@ -700,5 +699,5 @@ def _rights(key: Key) -> dict[str, bool]:
 def _without_commands_to_type(retiring: Plan) -> Plan:
     """Return the plan that retires the old key, without the advice to do that by hand: no new key would exist yet."""
     fix = "rotate with --label alone; key rename and key disable then print the commands to type"
-    checks = (replace(check, fix=fix) if BY_HAND in check.inputs else check for check in retiring.preconditions)
+    checks = (replace(check, fix=fix) if check.marks.by_hand else check for check in retiring.preconditions)
     return replace(retiring, preconditions=tuple(checks))

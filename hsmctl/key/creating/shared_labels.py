@@ -17,7 +17,7 @@ from hsmctl.base.fanout import run_within
 from hsmctl.base.text_format import list_names, printable
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import NAME_TAKEN
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.connection import Service
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
@@ -105,7 +105,7 @@ def _label_in_use_failure(user: str, label: str, fix: str) -> Precondition:
     return Precondition(
         what=f"the label {name} is free for {user}",
         problem=f"{user} already has a key with the label {name}",
-        inputs={NAME_TAKEN: "yes"},
+        inputs=CheckMarks(name_taken=True).stored(),
         holds=False,
         why=f"applications of {user} that find a key by this label may get the wrong one",
         fix=fix,

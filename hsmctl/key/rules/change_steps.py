@@ -44,7 +44,6 @@ class KeyAction(StrEnum):
     WAIT_KEYS = "wait-keys"
 
 
-_ALLOW_DUPLICATE = "allow_duplicate"
 QUARANTINE = timedelta(days=7)
 """How long a key must be disabled before it is deleted; by then, applications that need it should have failed."""
 DISABLE_INSTEAD = OptionAdvice("run the same command with disable instead of delete", in_window="disable the keys")
@@ -108,6 +107,11 @@ class TokenInputs(Inputs):
         }
         return cls.of({field: stored[name] for name, field in names.items() if name in stored})
 
+    @classmethod
+    def all_of(cls, stored: Mapping[str, str]) -> list[Self]:
+        """Read every token that a step names."""
+        return [cls.at(stored, end) for end in ("on", "from", "to") if end in stored]
+
 
 @dataclass(frozen=True, kw_only=True)
 class ChangeInputs(Inputs):
@@ -123,6 +127,19 @@ class ChangeInputs(Inputs):
     """The key reference, if cloudhsm-cli makes the change."""
     bundle: str | None = None
     """The bundle file for approvals, if one was given."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StepKeyName(Inputs):
+    """The label and id, in hex, of the key that a step creates, changes, copies or deletes."""
+
+    label: str = ""
+    id: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _LabelTerms(Inputs):
+    allow_duplicate: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -155,7 +172,7 @@ def _search_inputs(key: Key) -> dict[str, str]:
 
 def allows_duplicate(step: Step) -> bool:
     """Return whether a step gives its label without checking that it is free."""
-    return _ALLOW_DUPLICATE in step.inputs
+    return _LabelTerms.of(step.inputs).allow_duplicate
 
 
 def with_label_checks(steps: Iterable[Step], *, allow_duplicate: bool) -> tuple[Step, ...]:
@@ -166,9 +183,8 @@ def with_label_checks(steps: Iterable[Step], *, allow_duplicate: bool) -> tuple[
     marked_steps = []
     checked_labels = set()
     for step in steps:
-        label = step.inputs.get("set:label", step.inputs["label"])
-        mark = {_ALLOW_DUPLICATE: "yes"} if allow_duplicate or label in checked_labels else {}
-        marked_steps.append(replace(step, inputs={**step.inputs, **mark}))
+        label = attributes_of_inputs(step.inputs).get("label", bytes.fromhex(StepKeyName.of(step.inputs).label))
+        marked_steps.append(step.with_inputs(_LabelTerms(allow_duplicate=allow_duplicate or label in checked_labels)))
         checked_labels.add(label)
     return tuple(marked_steps)
 

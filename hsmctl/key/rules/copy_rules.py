@@ -19,7 +19,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import set_token
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
-from hsmctl.change.rules.precondition import NAME_TAKEN
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, kind_of
 from hsmctl.key.rules.labels import unrelated_holders
 from hsmctl.key.rules.rights import restrictions_of
@@ -186,7 +186,7 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
         if key.identity in names_in_use:
             why = "the target already has an object with this class, id and label"
             what = f"{key.identity} does not exist on the target"
-            failures.append(replace(_not_copyable(key, why), what=what, inputs={NAME_TAKEN: "yes"}))
+            failures.append(replace(_not_copyable(key, why), what=what, inputs=CheckMarks(name_taken=True).stored()))
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:

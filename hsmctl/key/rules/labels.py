@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from hsmctl.base.command import Command, OptionAdvice
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import NAME_TAKEN
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
 from hsmctl.key.rules.change_steps import kind_of
@@ -57,7 +57,7 @@ def label_conflicts(
         failures[label] = Precondition(
             what=f"the label {label} is free",
             problem=f"label {label} is already in use",
-            inputs={NAME_TAKEN: "yes"},
+            inputs=CheckMarks(name_taken=True).stored(),
             holds=False,
             why=f"{where} has the {kind_of(holder)} {label}",
             fix=fix,
@@ -103,7 +103,7 @@ def label_in_use_failure(label: str, why: str, fix: str) -> Precondition:
     return Precondition(
         what=f"no missing key has the label {label}",
         problem=f"label {label} is in use by a missing key",
-        inputs={NAME_TAKEN: "yes"},
+        inputs=CheckMarks(name_taken=True).stored(),
         holds=False,
         why=why,
         fix=fix,

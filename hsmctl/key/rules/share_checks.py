@@ -15,7 +15,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import ONLY_FOR_HSMCTL
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
@@ -215,7 +215,7 @@ def approval_checks(key: ReportedKey, users: Sequence[HsmUser], bundle: str) -> 
         what=f"a bundle file for the {needed} approvals of {name} is given",
         problem=f"{name} needs {needed} approvals, but no bundle file was given",
         holds=bool(bundle),
-        inputs={ONLY_FOR_HSMCTL: "yes"},
+        inputs=CheckMarks(only_for_hsmctl=True).stored(),
         why=bundle or f"its manage quorum is {needed}",
         fix=OptionAdvice("add --bundle FILE", in_window="name an approval file in the form")
         + "; approvers sign with: "

@@ -14,6 +14,7 @@ from enum import StrEnum
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
+from hsmctl.change.rules.inputs import Inputs
 
 SYMMETRIC = "SYMMETRIC_DEFAULT"
 ENCRYPTION = "ENCRYPT_DECRYPT"
@@ -39,6 +40,14 @@ class KmsOrigin(StrEnum):
 
     KEY_STORE = "AWS_CLOUDHSM"
     IMPORTED = "EXTERNAL"
+
+
+@dataclass(frozen=True, kw_only=True)
+class KmsKeyInputs(Inputs):
+    """The stored input that names the KMS key of a step or a precondition."""
+
+    kms_key_id: str | None = None
+    """The key's id or ARN; None if an earlier step creates the key."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

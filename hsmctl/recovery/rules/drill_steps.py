@@ -7,7 +7,7 @@ so that another process can resume the drill.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from enum import StrEnum
 
@@ -44,7 +44,7 @@ class DrillInputs(Inputs):
 
     def add_to_steps(self, steps: Iterable[Step]) -> tuple[Step, ...]:
         """Return the steps with these inputs added to each."""
-        return tuple(replace(step, inputs={**step.inputs, **self.stored()}) for step in steps)
+        return tuple(step.with_inputs(self) for step in steps)
 
 
 @dataclass(frozen=True, kw_only=True)

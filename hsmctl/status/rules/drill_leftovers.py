@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
+from hsmctl.change.rules.shared_inputs import StepDrill
 from hsmctl.cluster.rules.actions import ClusterAction
 
 NOUN = "recovery"
@@ -102,25 +103,21 @@ def _tagged_leftovers(clusters: Sequence[Cluster], drills: Mapping[str, Operatio
 
 
 def _deleted_leftovers(operations: Iterable[Operation], drills: Mapping[str, Operation]) -> Iterator[DrillLeftover]:
-    """Yield the temporary clusters that these drills and clean-ups have deleted; their backups may remain.
-
-    The deleting step has the inputs "source" and "backup": the ids of the tested cluster and of the restored backup.
-    The temporary cluster's id is an input too, or the result of an earlier step (`operation.found`).
-    """
+    """Yield the temporary clusters that these drills and clean-ups have deleted; their backups may remain."""
     for operation in operations:
         drill = drill_of(operation)
         for record in operation.steps:
             if record.step.action == ClusterAction.DELETE_CLUSTER and record.state is StepState.DONE:
-                inputs = {**record.step.inputs, **operation.found}
+                inputs = StepDrill.of({**record.step.inputs, **operation.found})
                 yield DrillLeftover(
-                    cluster_id=inputs[TEMPORARY],
+                    cluster_id=inputs.temporary_cluster,
                     drill=drill,
-                    source=inputs["source"],
-                    backup=inputs["backup"],
+                    source=inputs.source,
+                    backup=inputs.backup,
                     operation=drills[drill],
                 )
 
 
 def drill_of(operation: Operation) -> str:
     """Return the id of the drill that an operation runs or cleans up after; empty for other operations."""
-    return next((record.step.inputs.get("drill", "") for record in operation.steps), "")
+    return next((StepDrill.of(record.step.inputs).drill for record in operation.steps), "")

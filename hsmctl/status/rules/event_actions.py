@@ -20,6 +20,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.status.rules.timeline import SAME_EVENT_SPAN, EventSource, Importance, TimelineEvent
@@ -207,7 +208,8 @@ def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[Tim
 def _changed_user(step: Step) -> str | None:
     if step.action == ClusterAction.ACTIVATE:
         return "admin"
-    return step.inputs.get("user") or step.inputs.get("name")
+    inputs = StepUser.of(step.inputs)
+    return inputs.user or inputs.name or None
 
 
 def _operation_title(operation: Operation) -> str:

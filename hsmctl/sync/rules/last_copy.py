@@ -28,8 +28,7 @@ from hsmctl.base.text_format import and_more, instant, list_names, pluralize, pr
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.plan_checks import SHOWS_LOSS
-from hsmctl.change.rules.precondition import LIMIT
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.host.rules.user import FULL, HsmUser, UserDefect
 from hsmctl.state.rules.observation import NEVER, RECENT, Observation, SeenKey, StoredFinding, Subject, Topic, keys_of
@@ -396,7 +395,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     these and no later ones. If the keys could not be checked, it is unknown and fails too, unless `inputs` has the
     operator's reason for going on.
 
-    Otherwise it holds. If some keys were only counted, it holds but is marked as `unknown`, and the input `LIMIT` says
+    Otherwise it holds. If some keys were only counted, it holds but is marked as `unknown`, and its `limit` says
     what was left out.
     """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
@@ -420,7 +419,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         fix = join_text("; or ", _ways_forward(cluster_id, risks))
         if surplus := max(copy.surplus for copy in risks.copies):
             problem = f"by CloudWatch's counts, the removal would destroy {pluralize(surplus, 'key')}"
-            base = replace(base, problem=problem, inputs={**base.inputs, SHOWS_LOSS: "yes"})
+            base = replace(base, problem=problem).with_inputs(CheckMarks(shows_loss=True))
         return replace(base, why=why, fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
@@ -438,7 +437,7 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     limit = "Keys are only counted."
     if risks.unlisted_owners:
         limit = f"The keys of {owner_names(risks.unlisted_owners)} are only counted."
-    return replace(passed, unknown=True, inputs={**passed.inputs, LIMIT: limit})
+    return replace(passed, unknown=True).with_inputs(CheckMarks(limit=limit))
 
 
 def _append_unlisted_owners(why: str, risks: RemovalRisks) -> str:

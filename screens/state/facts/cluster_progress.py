@@ -26,6 +26,7 @@ from hsmctl.change.rules.operation import Operation, OperationState, StepRecord,
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.io.certificate_rules import CertificateChecker, CertificateSummary
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.cluster_steps import RestoredBackup
 from hsmctl.cluster.rules.initialization import InitializationStatus, InitializationStep
 from hsmctl.cluster.rules.offline_ca import continuation_command
 from hsmctl.connection import Connection
@@ -84,7 +85,7 @@ _STAGE_BY_PLAN_GROUP = {
 
 def is_restore(plan: Plan) -> bool:
     """Return whether a `cluster up` creates its cluster from a backup."""
-    return any(step.inputs.get("source_backup") for step in plan.steps)
+    return any(RestoredBackup.of(step.inputs).source_backup for step in plan.steps)
 
 
 def stage_by_step(plan: Plan) -> dict[int, Stage]:

@@ -17,6 +17,7 @@ from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.change.rules.plan_rows import plan_rows, row_state
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.initialization.initialization import SIGNED
 from hsmctl.screens.state.facts.cluster_progress import ClusterProgress, Stage
 from hsmctl.screens.state.words.capitals import capital
@@ -146,7 +147,7 @@ def summary(stage: Stage, progress: ClusterProgress) -> str:
         case Stage.ACTIVATE:
             return "the admin has a password"
         case Stage.USERS:
-            names = (record.step.inputs["name"] for record in progress.records.get(Stage.USERS, ()))
+            names = (StepUser.of(record.step.inputs).name for record in progress.records.get(Stage.USERS, ()))
             return ", ".join(dict.fromkeys(names))
         case Stage.MORE_HSMS:
             return f"{pluralize(len(hsms), 'HSM')} in {pluralize(len({hsm.zone for hsm in hsms}), 'AZ')}"

@@ -19,6 +19,7 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.change.operations import Operations, Playbook
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck
 from hsmctl.connection import Connection
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.io.ca_choice import lab_authority
@@ -36,7 +37,7 @@ SHOWN = Certificates(
     aws_hardware=HARDWARE.pem,
     manufacturer_hardware=MANUFACTURER.below("hardware", NOW, HARDWARE_KEY).pem,
 )
-OURS = {"ca": "context"}
+OURS = CaChoice(ca=CaKind.CONTEXT)
 
 
 class Killed(BaseException):
@@ -178,7 +179,7 @@ class Estate:
         if open_ones:
             list(operations.resume(open_ones[0].operation_id, self.playbook(journal), confirmed=True))
         elif self.cluster().state is ClusterState.UNINITIALIZED:
-            plan = self.service(journal).plan(self.cluster(), OURS, {})
+            plan = self.service(journal).plan(self.cluster(), OURS, HardwareCheck())
             list(operations.apply(plan, self.playbook(journal)))
 
 
