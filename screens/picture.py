@@ -19,6 +19,7 @@ from hsmctl.screens.app import HsmctlApp
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.export import svg
 from hsmctl.screens.frame.unavailable_command import find_command
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.theme import COVER
 
 _log = logging.getLogger(__name__)
@@ -34,9 +35,8 @@ _PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
     """Open the screen that `line` names, press `keys`, and return the picture as SVG.
 
-    A form that has nothing to ask is skipped, and its plan opens at once; `key_queue.skipped_form` is then true. The
-    first Enter or ctrl+j after that is dropped. Key lists written for hsmctl 0.1.0, which showed that form, use it to
-    submit the form, and it would now apply the plan.
+    A form that has nothing to ask is skipped. Key lists for earlier releases still submit that form, so the next Enter
+    or ctrl+j is dropped if it would apply the plan.
 
     Raises UsageError if there is no such screen or key.
 
@@ -57,11 +57,10 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
         await _open_screen(app, line)
         await _wait_for_data(app, pilot)
         for key in keys:
-            # `skipped_form`: the open plan came without its form, because that had nothing to ask.
             if app.key_queue.skipped_form and key in ("ctrl+j", "enter"):
-                # In a script for 0.1.0 this key sends the empty form; it must not apply the plan.
                 app.key_queue.skipped_form = False
-                continue
+                if not (isinstance(app.screen, ConfirmWindow) and app.screen.unfilled_fields()):
+                    continue
             await pilot.press(key)
             await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")

@@ -130,8 +130,6 @@ class Form:
     """A consequence of the values, such as a cost, which is always visible."""
     fixed: FieldValues = attribute(default_factory=dict)
     """Values for the command that follow from the fields and are not asked for."""
-    shown_as: FieldValues = attribute(default_factory=dict)
-    """Shorter values that mean the same, for the command line that the form shows."""
 
     def __getitem__(self, name: str) -> Field:
         """Return the field with this name, which must exist."""

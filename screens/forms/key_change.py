@@ -8,7 +8,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hsmctl.app.form_fields import Field, FieldValues, Form, Layout, Pick, first
-from hsmctl.base.text_format import pluralize
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.forms.key_fields import (
@@ -62,10 +61,7 @@ def share_keys(situation: FormSituation) -> Layout:
 def rotate_key(situation: FormSituation) -> Layout:
     """Ask what becomes of the old key, and for the one label that this needs.
 
-    The choice `old_key` exists only in the form, and stands for three options of the command. "keep" asks for the new
-    key's `label`. "disable" does too, and passes `disable_old` as a `fixed` value, which is one that is not asked for.
-    "rename" asks for the old key's next label, `rename_old`. If the user has typed one of these options, the choice
-    could contradict it, so the default form is used.
+    If one of the options behind that choice was typed, the choice could contradict it, so the default form is used.
     """
     form = situation.form
     key = chosen_key(situation)
@@ -94,29 +90,9 @@ def rotate_key(situation: FormSituation) -> Layout:
     return layout
 
 
-def disable_or_enable_keys(situation: FormSituation) -> Layout:
-    """Return the form without the field `pair`: the screen has already chosen both halves of each pair."""
+def change_whole_keys(situation: FormSituation) -> Layout:
+    """Ask nothing: the screen has chosen both halves of each pair, and the plan asks for a reason if it needs one."""
     if not chosen_rows(situation):
         return generated_layout(situation)
     fields = with_remaining_fields(situation, replace(situation.form["pair"], hidden=True))
     return lambda _: replace(situation.form, fields=fields)
-
-
-def delete_keys(situation: FormSituation) -> Layout:
-    """Ask for a reason, and count the objects to delete. The screen has chosen both halves of each pair."""
-    form = situation.form
-    rows = chosen_rows(situation)
-    if not rows:
-        return generated_layout(situation)
-    certificates = sum(row.kind == "certificate" for row in rows)
-    counts = {"key": len(rows) - certificates, "certificate": certificates}
-    note = "Deletes " + " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)
-    object_count = sum(len(row.halves) for row in rows)
-    if object_count > len(rows):
-        note += f" ({object_count} objects in all)"
-    reason_help = "Needed unless disabled for 7 days; it is logged."
-    # The option --now takes the reason for deleting a key that has not been disabled long enough.
-    reason = replace(form["now"], label="Reason", help=reason_help, rare=False)
-    fields = with_remaining_fields(situation, reason, replace(form["pair"], hidden=True))
-    introduction = "Deletes keys permanently."
-    return lambda _: replace(form, help=introduction, fields=fields, note=f"{note}. A plan comes first.")

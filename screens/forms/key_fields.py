@@ -8,19 +8,14 @@ from collections.abc import Collection
 from dataclasses import replace
 from itertools import count
 
-from hsmctl.app.form_fields import Field, FieldValues, Layout, first
+from hsmctl.app.form_fields import Field, FieldValues, first
 from hsmctl.base.marks import Mark
 from hsmctl.screens.forms.job import FormSituation
 from hsmctl.screens.state.background.file_lookups import FILES
 from hsmctl.screens.state.content.key_rows import KeyGroupRow
 from hsmctl.token.rules.key import Key, text
-from hsmctl.token.rules.key_name import unique_label
-from hsmctl.token.rules.pkcs11_uri import Uri, exact_uris, pair_uri
 
 _ONLY_IN_A_CLUSTER = ("cluster", "share_with", "use_quorum", "manage_quorum", "bundle")
-_MOST_SHORTENED = 20
-"""The largest number of selected keys that are shown by label instead of by URI. The limit exists because each label
-must be compared with all keys."""
 
 
 def chosen_rows(situation: FormSituation) -> list[KeyGroupRow]:
@@ -33,36 +28,6 @@ def chosen_rows(situation: FormSituation) -> list[KeyGroupRow]:
 def chosen_key(situation: FormSituation) -> Key | None:
     """Return the selected key; of a pair, the private one."""
     return next((row.key for row in chosen_rows(situation)), None)
-
-
-def with_short_names(layout: Layout, situation: FormSituation) -> Layout:
-    """Return a layout that shows the selected keys by label where the label is unambiguous.
-
-    The command still gets their PKCS#11 URIs, in case a label passes to another key meanwhile. The form's `shown_as`
-    only replaces the text that is displayed for them.
-
-    The screen may have filled in three kinds of URI, so `short_names` maps each. The URI of the row's main key, and
-    that of the pair as a whole (`pair_uri`), become the plain label. The URI of another half with the same label
-    becomes a short URI with label and class, such as `pkcs11:object=web;type=public`.
-    """
-    field = situation.form.field("keys") or situation.form.field("key")
-    rows = chosen_rows(situation)
-    if field is None or not 0 < len(rows) <= _MOST_SHORTENED:
-        return layout
-    keys = [half for row in situation.rows if isinstance(row, KeyGroupRow) for half in row.halves]
-    uri = exact_uris(keys)
-    short_names = {}
-    for row in rows:
-        if label := unique_label(row.key, keys):
-            for half in row.halves:
-                if half.identity.label == row.key.identity.label:
-                    short_names[uri(half)] = str(
-                        Uri(label=half.identity.label, object_class=half.identity.object_class)
-                    )
-            short_names[uri(row.key)] = label
-            short_names[pair_uri(row.key)] = label
-    shown_as = {field.name: [short_names.get(name, name) for name in situation.filled[field.name]]}
-    return lambda values: replace(layout(values), shown_as=shown_as)
 
 
 def listed_labels(situation: FormSituation) -> frozenset[str]:

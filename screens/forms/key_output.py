@@ -37,18 +37,13 @@ def encrypt_or_decrypt(situation: FormSituation) -> Layout:
         return generated_layout(situation)
     is_fips = situation.cluster is not None and situation.cluster.mode == "FIPS"
     ciphers = [pick for pick in _CIPHERS[key.key_type] if not (is_fips and pick is _PKCS1)]
+    cipher_field = replace(form["algorithm"], help="").as_choice(ciphers)
+    if form.path[-1] == "decrypt" and len(ciphers) > 1:
+        cipher_field = replace(cipher_field, suggested="", help="The one that the file was encrypted with.")
 
     def layout(values: FieldValues) -> Form:
-        """Build the form from the current values.
-
-        The suggested output for `report.pdf` is `report.pdf.enc`, and decrypting that suggests `report.pdf`. If the
-        name is taken, `output_file_field` puts a number before the suffix, as in `report-2.pdf`; therefore it gets the
-        stem and the suffix separately.
-
-        The fields of GCM and of OAEP are shown only for their algorithm.
-        """
         name = first(values, "file")
-        algorithm = first(values, "algorithm") or ciphers[0].value
+        algorithm = first(values, "algorithm") or cipher_field.suggested
         if form.path[-1] == "encrypt":
             out = output_file_field(situation, values, name, ".enc")
         else:
@@ -59,7 +54,7 @@ def encrypt_or_decrypt(situation: FormSituation) -> Layout:
             situation,
             form["file"],
             out,
-            replace(form["algorithm"], help="").as_choice(ciphers),
+            cipher_field,
             *(replace(form[name], hidden=algorithm != "aes-gcm") for name in ("aad", "iv_length", "tag_bits")),
             *(replace(form[name], hidden=algorithm != "rsa-oaep") for name in ("digest", "mgf", "oaep_label")),
         )

@@ -76,15 +76,13 @@ def verify(situation: FormSituation) -> Layout:
 def _signature_form(situation: FormSituation, key: Key, values: FieldValues, *files: Field) -> Form:
     """Return the form shared by sign and verify: the `files`, then the algorithm and its parameters.
 
-    The hash is asked for if the algorithm signs one, and for HMAC unless the key's type, which then ends in `-HMAC`,
-    fixes it. For ECDSA, the choice `ecdsa_format` takes the place of the command's flag `der`, which is set unless Raw
-    is chosen. The hash for PSS's mask (`mgf`) is offered only outside a cluster.
+    Only signing asks for the format of ECDSA, because `key verify` recognizes both.
     """
     form = situation.form
     algorithms = signing_algorithms(key)
     algorithm = first(values, "algorithm") or algorithms[0]
     takes_hash = algorithm in _DIGEST_ALGORITHMS or (algorithm == "hmac" and not key.key_type.endswith("-HMAC"))
-    asks_format = algorithm == "ecdsa" and "der" not in situation.typed
+    asks_format = form.path[-1] == "sign" and algorithm == "ecdsa" and "der" not in situation.typed
     fixed: FieldValues = {}
     if asks_format and first(values, "ecdsa_format") != "raw":
         fixed = {"der": ("yes",)}

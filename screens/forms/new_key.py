@@ -96,12 +96,7 @@ def _token_kinds(situation: FormSituation) -> list[KeyKind]:
 
 
 def derive_secret(situation: FormSituation) -> Layout:
-    """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one.
-
-    ECDH always writes a file. For HKDF the extra field `result` chooses between a file and a new key, and only the
-    fields for that choice are shown. If no key is selected, or values were typed after `:`, the command's default form
-    with all its fields is used instead.
-    """
+    """Ask for what the key's own method needs: HKDF for a secret key, ECDH for a private one."""
     key = chosen_key(situation)
     if key is None or situation.typed:
         return generated_layout(situation)
@@ -137,15 +132,7 @@ def derive_secret(situation: FormSituation) -> Layout:
 
 
 def import_key(situation: FormSituation) -> Layout:
-    """Ask for a file, say what it holds, and ask for a type only if the file does not tell it.
-
-    `contents` lists the kinds of object in the file. It is empty for plain bytes, and None if the file cannot be
-    inspected, also if the file system does not answer in time (`FILES.ask`).
-
-    A field is hidden once the contents show that it does not apply: `extractable` for a lone public key or certificate,
-    `encoding` for any recognized format, `kid` (which selects a JSON Web Key) for anything but JSON, and
-    `passphrase_file` for plain bytes.
-    """
+    """Ask for a file, say what it holds, and ask for a type only if the file does not tell it."""
     form = situation.form
     taken_labels = listed_labels(situation)
 
@@ -178,7 +165,8 @@ def _kind_field(situation: FormSituation, *, is_raw: bool) -> Field:
     if "kind" in situation.typed:
         return field
     if is_raw:
-        return replace(field, label="Type", help="Plain bytes do not tell their type.").as_choice(_RAW_KINDS)
+        field = replace(field, label="Type", help="Plain bytes do not tell their type.").as_choice(_RAW_KINDS)
+        return replace(field, required=True, rare=False, default="", suggested="")
     return replace(field, label="Take", help="What to take from a file with several.", rare=True).as_choice(_OBJECTS)
 
 

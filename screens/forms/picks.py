@@ -52,11 +52,7 @@ def argument_kind(form: Form, field: Field) -> ArgumentKind:
 
 
 def with_picks(situation: FormSituation) -> Form:
-    """Return the form with a list of choices in each text field that the screen has not filled. It may ask AWS.
-
-    A field that usually names a file becomes a file field instead. A required region starts with the first region of
-    its list as the suggested value.
-    """
+    """Return the form with a list of choices in each text field that the screen has not filled. It may ask AWS."""
     form = situation.form
     fields = []
     for field in form.fields:
@@ -64,8 +60,6 @@ def with_picks(situation: FormSituation) -> Form:
             fields.append(replace(field, kind=FieldKind.FILE))
         elif field.kind is FieldKind.TEXT and field.name not in situation.filled:
             picks = _picks(situation, argument_kind(form, field))
-            if picks and field.required and argument_kind(form, field) is ArgumentKind.REGION:
-                field = replace(field, suggested=picks[0].value)
             fields.append(replace(field, picks=picks, takes_new=(*form.path, field.name) in _NEW_NAMES))
         else:
             fields.append(field)

@@ -16,8 +16,7 @@ from hsmctl.screens.forms.cluster import add_hsm, cluster_up
 from hsmctl.screens.forms.compare import compare
 from hsmctl.screens.forms.generated import generated_layout
 from hsmctl.screens.forms.job import FormSituation, Job, with_typed_fields
-from hsmctl.screens.forms.key_change import delete_keys, disable_or_enable_keys, rotate_key, set_attributes, share_keys
-from hsmctl.screens.forms.key_fields import with_short_names
+from hsmctl.screens.forms.key_change import change_whole_keys, rotate_key, set_attributes, share_keys
 from hsmctl.screens.forms.key_lint import with_lint_remarks
 from hsmctl.screens.forms.key_output import encrypt_or_decrypt, with_suggested_file
 from hsmctl.screens.forms.key_use import request_certificate, sign, verify
@@ -32,10 +31,10 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("hsm", "add"): add_hsm,
     ("key", "csr"): request_certificate,
     ("key", "decrypt"): encrypt_or_decrypt,
-    ("key", "delete"): delete_keys,
+    ("key", "delete"): change_whole_keys,
     ("key", "derive"): derive_secret,
-    ("key", "disable"): disable_or_enable_keys,
-    ("key", "enable"): disable_or_enable_keys,
+    ("key", "disable"): change_whole_keys,
+    ("key", "enable"): change_whole_keys,
     ("key", "encrypt"): encrypt_or_decrypt,
     ("key", "export"): with_suggested_file,
     ("key", "generate"): generate_key,
@@ -58,19 +57,7 @@ JOBS: Mapping[tuple[str, ...], Job] = {
 def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     """Return the layout of a command's form, a function from the current values to the form; runs on a thread.
 
-    Six functions add to the form, in this order:
-
-    1. `with_picks` gives fields their lists to pick from, such as regions. It may ask AWS. It comes first, because the
-       job and the generated layout take their fields from its result.
-    2. `with_typed_fields` adds the fields that the user typed on the `:` line and that the job does not ask for, so
-       that no typed value is lost. The generated layout does not need this.
-    3. `with_admin_fields` moves the approval file and the admin's MFA key out of "Advanced" if the change needs them.
-    4. `with_short_names` shows the selected keys by label. The command still gets their PKCS#11 URIs.
-    5. `with_lint_remarks` puts a warning beside a field whose value would make a key break a lint rule.
-    6. `with_fields_named` rewrites help texts to name a field by its label instead of its `--option`.
-
-    Steps 3 to 5 add no field. They follow step 2 so that they see every field. Step 6 is last so that it sees the final
-    labels and help texts.
+    The order matters: jobs take their fields from `with_picks`, and `with_fields_named` needs the final labels.
 
     Args:
         situation: The command's fields, and what the screen knows, such as its cluster and selected rows.
@@ -83,5 +70,5 @@ def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     if job and not at_once:
         layout = with_typed_fields(job(situation), situation)
     layout = with_admin_fields(layout, situation)
-    layout = with_lint_remarks(with_short_names(layout, situation), situation)
+    layout = with_lint_remarks(layout, situation)
     return lambda values: with_fields_named(layout(values), situation.form.fields)

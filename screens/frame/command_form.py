@@ -211,20 +211,8 @@ async def _run_form(
 ) -> None:
     """Collect the typed and the screen's values, then go straight to the plan or open the form.
 
-    First, the screen fills in the fields that were not typed. An own command gets all that the screen can supply, such
-    as its selected rows. Any other command was not written for these rows, so it gets only the cluster, the selected
-    HSM and the token. An undeclared one does not even get the HSM, because the user may mean another.
-
-    Second, the cluster may be replaced. On a screen whose rows belong to several clusters (`spans_clusters`), the
-    screen supplies the cluster of the row under the cursor, which the user may never have chosen. So `chosen_cluster`,
-    the one that the tabs lead to, replaces it. The row's cluster stays if the command acts on that row: it was
-    suggested as a fix, the row is an HSM, or the row has supplied a client `host`. It also stays if the chosen cluster
-    is not in this context.
-
-    Third, it is decided whether the command runs without waiting in its form. It does if no value is missing, and
-    either arguments were typed or the command is declared `at_once`. A command that makes a plan is then still
-    confirmed in the plan's window. One that makes no plan has no such confirmation, so two exceptions apply to it: if
-    suggested, it always waits in its form; if undeclared, it waits unless it has no fields.
+    Only a screen's own command gets its selected rows. On a screen with several clusters, the cursor may be on one that
+    the user never chose, so that cluster counts only if the command is about the row.
     """
     form = await call(partial(_read_form, command.form))
     typed = typed_values(form, _strip_context_options(screen.session, form, arguments), command.shorthand)
@@ -338,15 +326,6 @@ class _FormRun:
         advice: Sequence[str] = (),
     ) -> None:
         """Show the form, and show it again with the same values if its plan is cancelled.
-
-        Any field that `advice`, an error or a plan names is added to the form.
-
-        The form is skipped, and the plan shown directly, if it would have only optional fields under "Advanced", and
-        nothing was typed, refused or advised. While that plan is open, `key_queue.skipped_form` is true. Scripted key
-        presses read that flag, so that an Enter which was meant to submit the empty form does not apply the plan.
-
-        The form's window runs the command itself. It ends with an error (the form opens again and shows it), with a
-        `FormAnswer`, with a future if it was closed while the command ran, or with None if it was cancelled.
 
         Args:
             typed: The initial values of the fields.
@@ -560,10 +539,8 @@ def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
 
 
 def context_options(context: Context) -> tuple[str, ...]:
-    """Return the options that select this context in a shell."""
+    """Return the options that select this context in a shell. The UI may use another region than its settings."""
     if context.kind is ContextKind.LAB:
         return ("--lab",)
-    if context.name:
-        return ("-c", context.name)
-    options = {"--profile": context.profile, "--region": context.region}
+    options = {"-c": context.name, "--profile": context.profile, "--region": context.region}
     return tuple(word for option, value in options.items() if value for word in (option, value))

@@ -201,19 +201,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._build()
 
     def _build(self) -> None:
-        """Create the widgets for the offered plan, or for its variant that does not update clients.
-
-        The plan can be applied if it has steps and each unmet check can be waived. It then gets one input for the
-        reason of each waiver option.
-
-        The confirmation has three texts. `_deleted_name` is the whole name or id, and is empty if nothing must be
-        typed. `_name_end` is its last characters, which are always enough. `_text_to_type` is what the window asks for:
-        the end of an id or a long name, and a short name whole.
-
-        The title is completed with where the change happens, unless it already says so: the cluster, or for a key
-        command without a cluster the token (`plan.subject`). `plan.noun` is the group of commands that made the plan;
-        the title of `cluster up` gets no cluster.
-        """
+        """Create the widgets for the offered plan, or for its variant that does not update clients."""
         plan = self._offer.plan
         if self._offer.without_clients and not self._updates_clients:
             plan = self._offer.without_clients
@@ -462,7 +450,7 @@ class ConfirmWindow(Window[Plan | None]):
         if focus:
             self.set_focus(self.query_one(focus), scroll_visible=False)
         else:
-            self.set_focus(next(iter(self._unfilled_fields()), None), scroll_visible=False)
+            self.set_focus(next(iter(self.unfilled_fields()), None), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
             self.watch(self._frame, name, self._schedule_pinning, init=False)
@@ -574,7 +562,7 @@ class ConfirmWindow(Window[Plan | None]):
         """
         return confirms(self._typed.value.strip(), self._name_end, (self._deleted_name, *self._plan.confirming_ids))
 
-    def _unfilled_fields(self) -> Sequence[Input]:
+    def unfilled_fields(self) -> Sequence[Input]:
         """Return the fields that must still be filled in."""
         if not self._can_apply:
             return ()
@@ -587,7 +575,7 @@ class ConfirmWindow(Window[Plan | None]):
     @on(Input.Submitted)
     def _submit_field(self, event: Input.Submitted) -> None:
         """Apply the plan; after a reason, first go on to what is missing."""
-        missing = self._unfilled_fields()
+        missing = self.unfilled_fields()
         if missing and event.input in self._reasons.values():
             self.set_focus(missing[0], scroll_visible=False)
         else:
@@ -604,7 +592,7 @@ class ConfirmWindow(Window[Plan | None]):
         if not self._can_apply:
             self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
-        if missing := self._unfilled_fields():
+        if missing := self.unfilled_fields():
             self._focus_unfilled_field(missing[0])
         elif not key_queue_of(self).is_answer():
             self._show_message(

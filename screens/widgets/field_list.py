@@ -3,16 +3,16 @@
 `FormWindow` embeds a `FieldList`. After each edit, the form's `Layout` is applied again until the form stops changing.
 
 A field's `preset` is its initial text, which is a suggestion or else the command's default, and `usual` describes what
-applies if it stays empty. A `rare` field goes under Advanced, unless it starts with a value other than its preset. The
-input is a `Check` for a flag, a `Choice` for a few fixed values, and otherwise a `Picker`, a text input with
-suggestions.
+applies if it stays empty. A `rare` field goes under Advanced, unless it starts with a value other than its preset. It
+comes out for good once it is needed. Textual cannot give a widget another parent, so Advanced is only a heading, and
+its rows follow it.
 """
 
 from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import ClassVar
 
@@ -23,6 +23,7 @@ from textual.containers import HorizontalGroup, VerticalGroup
 from textual.content import Content
 from textual.events import DescendantBlur, DescendantFocus
 from textual.message import Message
+from textual.widget import Widget
 from textual.widgets import Collapsible, Input, Static
 
 from hsmctl.app.form_choices import choice_words
@@ -80,8 +81,9 @@ class FieldList(VerticalGroup):
         self._notes = {field.name: Static(classes="note") for field in fields}
         self._rows = {field.name: self._row(field) for field in fields}
         texts = self.texts
-        self._rare = [field.name for field in fields if field.rare and texts[field.name] in ("", field.preset)]
-        self._fold = Collapsible(*(self._rows[name] for name in self._rare), collapsed_symbol="►", expanded_symbol="▼")
+        self.folded = {field.name for field in fields if _may_fold(field) and texts[field.name] in ("", field.preset)}
+        """The names of the fields under Advanced."""
+        self._fold = Collapsible(collapsed_symbol="►", expanded_symbol="▼")
         self._first_texts = texts
 
     @property
@@ -97,8 +99,6 @@ class FieldList(VerticalGroup):
     @property
     def values(self) -> FieldValues:
         """The values for the command: those entered, over those that the screen supplied.
-
-        `Form.arguments` adds the form's fixed values, and empties hidden fields and options that are at their default.
 
         Raises UsageError if a quotation mark is not closed.
         """
@@ -143,9 +143,19 @@ class FieldList(VerticalGroup):
     def compose(self) -> ComposeResult:
         """Yield the common fields, then the Advanced section with the rare ones."""
         self._show_rows()
-        yield from (row for name, row in self._rows.items() if name not in self._rare)
-        if self._rare:
-            yield self._fold
+        yield from self._in_order()
+
+    def _in_order(self) -> list[Widget]:
+        common_rows = [row for name, row in self._rows.items() if name not in self.folded]
+        rare_rows = [row for name, row in self._rows.items() if name in self.folded]
+        return [*common_rows, self._fold, *rare_rows]
+
+    def unfold(self, names: Collection[str]) -> None:
+        """Move these fields out of Advanced."""
+        if self.folded.intersection(names):
+            self.folded.difference_update(names)
+            self.sort_children(key=self._in_order().index)
+            self._show_rows()
 
     def on_mount(self) -> None:
         """Show the notes and errors for the initial values."""
@@ -158,12 +168,6 @@ class FieldList(VerticalGroup):
         if missing:
             self.screen.set_focus(self.controls[missing[0].name])
         return bool(missing)
-
-    def take_pick(self) -> None:
-        """Take the entry under the cursor of a list."""
-        if isinstance(self.screen.focused, Picker | Choice):
-            self.screen.focused.take()
-        self._apply_layout()
 
     def check_action(self, action: str, _: tuple[object, ...]) -> bool:
         """Enable Escape only while the user has opened a list, and Enter only in a field.
@@ -202,12 +206,13 @@ class FieldList(VerticalGroup):
             control.take()
         elif isinstance(control, Picker) and not control.take():
             return
-        self._apply_layout()
+        self.follow_edits()
         current = self._current_field
         if current is None:
             return
         # Use the form's order: the focus chain does not yet include a field that this choice has revealed.
-        names = [field.name for field in self.form.shown if (field.name in self._rare) == (current.name in self._rare)]
+        is_folded = current.name in self.folded
+        names = [field.name for field in self.form.shown if (field.name in self.folded) == is_folded]
         if following := names[names.index(current.name) + 1 :]:
             self.screen.set_focus(self.controls[following[0]])
         else:
@@ -233,11 +238,11 @@ class FieldList(VerticalGroup):
     @on(Check.Changed)
     def _changed(self, event: Message) -> None:
         event.stop()
-        self._apply_layout()
+        self.follow_edits()
         self._update_notes()
         self.post_message(self.Changed(edited=True))
 
-    def _apply_layout(self) -> None:
+    def follow_edits(self) -> None:
         """Update the fields and their choices to match the current values.
 
         An updated input can get a new value, which can change other fields, so this repeats until the form stays the
@@ -255,16 +260,18 @@ class FieldList(VerticalGroup):
                     _update_control(self.controls[field.name], old, field)
                 if _label(old) != _label(field):
                     self._labels[field.name].update(_label(field))
+            self.unfold({field.name for field in self.form.shown if not _may_fold(field)})
             self._show_rows()
 
+    @on(Collapsible.Toggled)
     def _show_rows(self) -> None:
         for rare in (False, True):
-            fields = [field for field in self.form.fields if (field.name in self._rare) == rare]
+            fields = [field for field in self.form.fields if (field.name in self.folded) == rare]
             width = max([_LABEL_WIDTH, *(len(field.label) + 4 for field in fields)])
             for field in fields:
                 self._labels[field.name].styles.width = width
-                self._rows[field.name].display = not field.hidden
-        names = " · ".join(field.label for field in self.form.shown if field.name in self._rare)
+                self._rows[field.name].display = not (field.hidden or (rare and self._fold.collapsed))
+        names = " · ".join(field.label for field in self.form.shown if field.name in self.folded)
         self._fold.display = bool(names)
         self._fold.set_reactive(Collapsible.title, "Advanced")
         self._fold._title.label = Content.assemble("Advanced  ", (names, ".role--muted"))
@@ -305,6 +312,12 @@ class FieldList(VerticalGroup):
     def _current_field(self) -> Field | None:
         """The field with the cursor."""
         return next((field for field in self.form.fields if self.controls[field.name] is self.screen.focused), None)
+
+
+def _may_fold(field: Field) -> bool:
+    """Return whether a field may be out of sight: it is rare, and does not keep the form from running."""
+    is_refused = field.remark is not None and field.remark[0] is Mark.BAD
+    return field.rare and not (field.required or is_refused)
 
 
 def _validation_error(field: Field, value: str) -> str:

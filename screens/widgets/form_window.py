@@ -4,8 +4,7 @@ The caller supplies the `Form`, initial values and a function that runs the comm
 accepts it, so an error can be corrected in place. A running command cannot be cancelled: if the window is closed or its
 time limit ends, the caller gets a future and shows the result later.
 
-The window uses two forms. `self._form` is the command's original one, from which the shell command is built.
-`self._fields.form` is the one on display, which the caller's `layout` derives anew as the values change.
+What runs is what was shown: `_draw` keeps the values from which it made the shell command, and `send` runs only those.
 """
 
 from __future__ import annotations
@@ -125,6 +124,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._texts_at_error: Mapping[str, str] | None = None
         """What the fields held when the error that is shown occurred."""
         self._at_once = at_once
+        self._shown_values: FieldValues = {}
+        self._shown_texts: Mapping[str, str] = {}
         self._fields = FieldList(layout or (lambda _: form), filled, typed or {})
         self._frame = Frame(" · ".join(filter(None, (self._fields.form.title, where))), ())
         self._outcome = Static(classes="outcome")
@@ -149,12 +150,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
 
     @property
     def filled(self) -> FieldValues:
-        """Return the current values of the form.
-
-        Raises:
-            UsageError: a quotation mark is not closed.
-        """
-        return self._fields.values
+        """Return the values of the shell command that is shown."""
+        return self._shown_values
 
     @property
     def entered(self) -> FieldValues:
@@ -198,8 +195,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         keys for the window that opens next.
         """
         if not self.has_class(COVER):
-            # If a list has the focus, the entry under its cursor counts as chosen.
-            self._fields.take_pick()
+            self._draw()  # text that was typed ahead may not be drawn yet
             self.add_class(COVER, update=False)
             self.send()
 
@@ -226,13 +222,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
 
     @work(group="send", exclusive=True, exit_on_error=True, description="")
     async def send(self) -> None:
-        """Validate the values, run the command on a thread, and close with its result.
-
-        For a form that `plans`, the command only makes the plan, which the operator confirms later. After the time
-        limit, the window closes with the future of the running command. An error is shown in the form, unless its hint
-        names a field that the form lacks; the window then closes with the error. Keys typed ahead for the next window
-        are dropped in both cases.
-        """
+        """Validate the values, run the command on a thread, and close with its result."""
         try:
             self._fields.form.check(self.entered)
             if self._allowed and not await self._allowed():
@@ -242,7 +232,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
                 self._show_message(Mark.PENDING, "Making the plan")
             else:
                 self._show_message(Mark.PENDING, "Running; esc leaves it running")
-            self._pending_answer = start(partial(self._run, self.filled))
+            self._pending_answer = start(partial(self._run, self._shown_values))
             answer = await wait_for(self._pending_answer, FORM_SECONDS)
             self.dismiss(answer)
         except TimeoutError:
@@ -257,14 +247,12 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         finally:
             self._pending_answer = None
             self.remove_class(COVER, update=False)
+            if self.is_active:
+                self._draw()
 
     @on(FieldList.Changed)
     def _redraw_after_change(self, event: FieldList.Changed) -> None:
-        """Redraw after a change in the fields, and hide a message that no longer applies.
-
-        An edit withdraws the warning about discarding, so that escape must be pressed twice again. An error stays until
-        the fields' texts differ from those that caused it.
-        """
+        """Redraw after a change in the fields, and hide a message that no longer applies."""
         if event.edited and self._warned_of_discarding:
             self._warned_of_discarding = False
             self._message.display = False
@@ -301,11 +289,13 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
     @property
     def _wording(self) -> WindowWording:
         wording = self._advice.wording if self._advice else WindowWording()
-        return replace(wording, fields=self._fields.form.fields, settings=self._advised_settings)
+        fields = [replace(field, rare=field.name in self._fields.folded) for field in self._fields.form.fields]
+        return replace(wording, fields=fields, settings=self._advised_settings)
 
     def _show_error(self, error: HsmctlError) -> None:
         if self._advice:
             self._advised_settings = self._advice.offered_settings((str(error), error.hint))
+        self._fields.unfold({field.name for field in self._wording.named_fields([error.hint])})
         self._show_message(Mark.BAD, self._wording.error_text(error))
         self._texts_at_error = self._fields.texts
 
@@ -323,15 +313,20 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self._outcome.update(outcome)
             self._outcome.set_class(bool(outcome), "-said")
         self._help.update(content([((self._fields.help, TextRole.MUTED),)]), layout=False)
-        if self._note:
-            self._show_line(((self._note, TextRole.MUTED),))
+        if self.has_class(COVER):  # a click can still change a field, but not the command that was submitted
             return
+        if self._fields.texts != self._shown_texts:  # without an edit, no suggestion may change
+            self._fields.follow_edits()
+            self._shown_texts = self._fields.texts
         try:
-            # `shown_as` has shorter values that mean the same, only for display.
-            line = shell_line(self._form, {**self.filled, **self._fields.form.shown_as}, self._context_options)
+            self._shown_values = self._fields.values
+            line = shell_line(self._form, self._shown_values, self._context_options)
         except UsageError as error:
             line = str(error)
-        self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))
+        if self._note:
+            self._show_line(((self._note, TextRole.MUTED),))
+        else:
+            self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))
 
     def _show_line(self, spans: Spans) -> None:
         self._line.draw(lambda room: wrap_spans(spans, room.width))

@@ -130,6 +130,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "export": ("", "$ hsmctl --lab key wrap"),
         "set": ("", "extractable=false"),  # the choices cover the command line
         "disable": ("", "What happens"),
+        "delete": ("", "What happens"),
         "enable": ("", lambda stage: "disabled" in stage.messages),
     },
     "net": {

@@ -195,9 +195,10 @@ async def test_all_that_a_filter_keeps_is_marked_and_again_none() -> None:
 
 async def test_a_label_that_looks_like_markup_or_an_option_is_a_label_in_a_form() -> None:
     async with _at_keys(World([aes("[/x] --all")])) as stage:
+        await stage.enter("rename")
+        await stage.sees("[/x] --all  AES-256 secret key", "object=[%2Fx]%20--all")
+        await stage.press("escape")
         await stage.enter("delete")
-        await stage.sees("AES-256 secret key", "key delete '[/x] --all'")
-        await stage.pilot.press("ctrl+j")
         await stage.sees("Delete [/x] --all", "What happens")
 
 

@@ -31,7 +31,6 @@ from hsmctl.screens.widgets.plan_text import check_lines
 from hsmctl.token.rules.key import Identity, Key, KeyKind, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS, USES, attributes_for
-from hsmctl.token.rules.pkcs11_uri import uri_of
 
 pytestmark = pytest.mark.extended
 
@@ -46,7 +45,6 @@ def _filled_in(
     key_type="RSA",
     /,
     *,
-    public=(),
     object_class=ObjectClass.PRIVATE,
     cluster=None,
     curve=None,
@@ -54,7 +52,7 @@ def _filled_in(
     **entered,
 ):
     key = Key(identity=Identity(object_class, b"1", b"web-09"), key_type=key_type, curve=curve)
-    rows = [KeyGroupRow(KeyGroup(key, public), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
+    rows = [KeyGroupRow(KeyGroup(key), Mark.REPORTED, "", NOT_COMPARED, (), (None,))]
     command = forms.form(["key", verb])
     filled = {name: ("web-09",) for name in ("key", "keys") if command.field(name)}
     connection = World().hsmctl()
@@ -96,21 +94,8 @@ def test_generate_offers_the_types_that_the_token_lists(monkeypatch, mechanisms,
     assert set(prepare_initial_form(layout_for(situation), {})["kind"].choices) == kinds
 
 
-def test_a_change_gets_the_uris_of_its_keys_and_shows_their_labels():
-    def row(key_id, label, *public):
-        key, *halves = (
-            Key(identity=Identity(kind, key_id, label), key_type="EC") for kind in (ObjectClass.PRIVATE, *public)
-        )
-        return KeyGroupRow(KeyGroup(key, tuple(halves)), Mark.REPORTED, "", NOT_COMPARED, (), (None,))
-
-    rows = [row(b"1", b"tls", ObjectClass.PUBLIC), row(b"2", b"twin"), row(b"3", b"twin")]
-    uris = [uri_of(half.identity) for chosen in rows[:2] for half in chosen.halves]
-    command = forms.form(["key", "delete"])
-    filled = {"keys": uris}
-    situation = FormSituation(form=command, connection=World().hsmctl(), filled=filled, selected=rows[:2], rows=rows)
-    form = prepare_initial_form(layout_for(situation), filled)
-    assert form.shown_as == {"keys": ["tls", "pkcs11:object=tls;type=public", uris[2]]}
-    assert list(form.arguments(filled)["keys"]) == uris
+def test_verify_leaves_the_format_of_a_signature_to_the_command():
+    assert _filled_in("verify", "EC", file="a")[1] == "web-09 a --signature a.sig --algorithm ecdsa"
 
 
 def test_no_file_is_overwritten(tmp_path):
@@ -135,7 +120,9 @@ def test_rotate_passes_on_what_becomes_of_the_old_key():
 
 def test_import_asks_for_the_type_of_plain_bytes(tmp_path):
     (tmp_path / "kek.bin").write_bytes(bytes(range(128, 160)))
-    assert _filled_in("import", file="kek.bin")[1] == "kek.bin --kind aes --label kek"
+    assert _filled_in("import", file="kek.bin", kind="aes")[1] == "kek.bin --kind aes --label kek"
+    with pytest.raises(UsageError, match="Type: a value is required"):
+        _filled_in("import", file="kek.bin")
 
 
 @pytest.mark.parametrize("verb", ["import", "cert import"])
@@ -157,7 +144,7 @@ def test_a_plain_token_has_no_users_to_share_with():
     assert form["label"].suggested.startswith("ec-")
 
 
-@pytest.mark.parametrize("verb", ["disable", "enable"])
+@pytest.mark.parametrize("verb", ["disable", "enable", "delete"])
 def test_no_box_offers_the_half_of_a_pair_that_the_screen_has_chosen(verb):
     form, line = _filled_in(verb)
     assert form["pair"].hidden
@@ -184,15 +171,6 @@ def test_only_a_key_whose_uses_are_all_reported_off_is_called_disabled(object_cl
     assert KeyGroupRow(KeyGroup(key, (public,)), Mark.REPORTED, "", NOT_COMPARED, (), (None, None)).usage == usage
 
 
-def test_delete_counts_what_goes():
-    form, _ = _filled_in("delete")
-    assert form.note.startswith("Deletes 1 key.")
-    assert form["pair"].hidden
-    public = Key(identity=Identity(ObjectClass.PUBLIC, b"1", b"web-09"), key_type="RSA")
-    assert _filled_in("delete", public=(public,))[0].note.startswith("Deletes 1 key (2 objects")
-    assert _filled_in("delete", object_class=ObjectClass.CERTIFICATE)[0].note.startswith("Deletes 1 certificate.")
-
-
 def test_a_plan_keeps_the_spelling_of_a_label():
     checks = [Precondition(what=what, holds=True, key_label="old") for what in ("old is disabled", "nobody uses old")]
     assert [line[-1][0].strip() for line in check_lines(checks, 80)] == ["old is disabled", "Nobody uses old"]
@@ -201,7 +179,12 @@ def test_a_plan_keeps_the_spelling_of_a_label():
 def test_a_cipher_fits_the_key_and_decrypting_spares_the_original(tmp_path):
     (tmp_path / "a.txt").touch()
     assert _filled_in("encrypt", file="a.txt")[1] == "web-09 a.txt --out a.txt.enc --algorithm rsa-oaep"
-    assert _filled_in("decrypt", "AES", file="a.txt.enc")[1] == "web-09 a.txt.enc --out a-2.txt --algorithm aes-gcm"
+    _, line = _filled_in("decrypt", "AES", file="a.txt.enc", algorithm="aes-gcm")
+    assert line == "web-09 a.txt.enc --out a-2.txt --algorithm aes-gcm"
+
+
+def test_the_only_cipher_that_fips_mode_has_is_no_guess():
+    assert "rsa-oaep" in _filled_in("decrypt", cluster=replace(three_hsms(), mode="FIPS"), file="a.enc")[1]
 
 
 def test_export_names_the_file_after_the_key_and_the_format():

@@ -163,7 +163,7 @@ class KeyFormats:
             return b"".join(number.to_bytes(width) for number in numbers)
         except (OverflowError, ValueError) as error:
             raise UsageError(
-                "cannot read the ASN.1 signature", str(error), "for a raw signature (r and s), omit --der"
+                "cannot read the ASN.1 signature", "it has another format", "for a raw signature (r and s), omit --der"
             ) from error
 
     def der_signature(self, raw: bytes) -> bytes:

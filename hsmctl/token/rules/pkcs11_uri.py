@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
@@ -167,9 +167,20 @@ def _prefix_and_suffix(token: str, object_class: ObjectClass) -> tuple[str, str]
     return SCHEME + (f"token={_percent_encode(token.encode())};" if token else ""), f";type={kind}" if kind else ""
 
 
-def pair_uri(key: Key) -> str:
-    """Return a URI without the object class, so that a command can take the half of a pair that it needs."""
-    return str(Uri(label=key.identity.label, key_id=key.identity.key_id))
+def pair_uri(halves: Sequence[Key], keys: Sequence[Key]) -> str:
+    """Return a URI that means only this pair or single object among `keys`.
+
+    If possible it has no class, so that a command can take the half that it needs.
+    """
+    key = halves[0]
+    uri = Uri(label=key.identity.label, key_id=key.identity.key_id)
+    namesakes = [other for other in keys if (other.identity.label, other.identity.key_id) == (uri.label, uri.key_id)]
+    own_count = sum(half in namesakes for half in halves)
+    if sum(other.is_certificate == key.is_certificate for other in namesakes) <= own_count:
+        return str(uri)
+    if len(halves) > 1 and key.material:
+        return str(replace(uri, fingerprint=key.material.digest.hex()[:16]))
+    return exact_uris(namesakes)(key)
 
 
 def uri_to_type(identity: Identity, fingerprint: str = "") -> str:

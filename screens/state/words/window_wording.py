@@ -66,11 +66,6 @@ class WindowWording:
     def reword(self, text: str, *, is_advice: bool = False, waiver: str | None = None) -> str:
         """Return the text as the window shows it.
 
-        A `config set` command whose effect the form's fields can have becomes an instruction to fill those in. In a
-        form whose text has named the fields already, it is dropped together with the `, or` before it. Any other
-        `config set` becomes a key to press, or advice to edit the file. A repeated command becomes instructions for its
-        new options. All other commands stay shell commands, completed with the context and cluster.
-
         Args:
             is_advice: Whether an option at the start of a clause is an instruction to set it.
             waiver: The option that overrides a failed check; the window asks for a reason instead of it.
@@ -99,6 +94,11 @@ class WindowWording:
 
     def missing_fields(self, advice: Iterable[str]) -> list[Field]:
         """Return the fields that these texts name and the form lacks. The cluster of a form cannot be changed."""
+        present_names = {"cluster", *(field.name for field in self.fields)}
+        return [field for field in self.named_fields(advice) if field.name not in present_names]
+
+    def named_fields(self, advice: Iterable[str]) -> list[Field]:
+        """Return the fields for the options that these texts name."""
         named_options: set[str] = set()
         for text in advice:
             for part in parts_of(text):
@@ -107,9 +107,7 @@ class WindowWording:
                 elif not isinstance(part, Advice):
                     matches = _OPTION.finditer(part)
                     named_options.update(match[2] for match in matches if not _is_in_command_line(match))
-        present_names = {"cluster", *(field.name for field in self.fields)}
-        named_fields = [field for field in self.options if named_options.intersection(field.spellings)]
-        return [field for field in named_fields if field.name not in present_names]
+        return [field for field in self.options if named_options.intersection(field.spellings)]
 
     def _reword_part(self, part: str, *, is_advice: bool, waiver: str | None) -> str:
         if isinstance(part, OptionAdvice):
@@ -176,13 +174,7 @@ class WindowWording:
     def _reword_option(self, match: re.Match[str], *, is_advice: bool) -> str:
         """Reword one match of `_OPTION`, so that it names the option's field.
 
-        An option inside a command line stays. One without a field stays too, or becomes the UI's command for it, such
-        as `:region`. A placeholder after the option, such as FILE, is dropped.
-
-        `omit --label` becomes 'clear "Label"'. A mere mention becomes the quoted label. An instruction, which has a
-        verb or begins a clause of advice, becomes 'set "Size" to 256' if a value follows, and otherwise 'fill in
-        "Label"' or 'tick "Force"'. A following word of only letters counts as a value only if it is one of the field's
-        choices.
+        `omit --label` becomes 'clear "Label"', and `use --size 256` becomes 'set "Size" to 256'.
         """
         verb, option, word = match.groups("")
         if _is_in_command_line(match):

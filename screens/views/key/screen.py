@@ -591,16 +591,8 @@ class KeyScreen(ClusterOrTokenScreen):
     def form_values(self, form: Form) -> FieldValues | None:
         """Return a form's initial values: the cluster, the listed token, the user and the chosen keys.
 
-        The result maps field names to their values. None, after a warning, keeps the form closed: the keys cannot be
-        targets (see `_why_no_target`), or they need different users.
-
-        The token is named only if the context has several, and not in the lab, where every HSM is a token
-        (`hsms_are_tokens`). A cluster's token that has no entry in the configuration (`is_implied`) is named only in
-        the field `source`.
-
-        A command that changes something gets, for each object, a PKCS#11 URI that matches no other object visible to
-        its user. Any other command gets a URI without the object class, so that it can take the half of a pair that it
-        needs.
+        Keys are named by URI, because a label can be doubled, or pass to another key while the form is open. None,
+        after a warning, keeps the form closed.
         """
         values = dict(super().form_values(form) or {})
         listing = self.own.value
@@ -626,10 +618,11 @@ class KeyScreen(ClusterOrTokenScreen):
             keys = [half for row in self.chosen for half in row.halves]
         else:
             keys = [row.key for row in self.chosen]
+        seen_keys = keys_seen_by(user, self._rows.rows)
         if form.changes:
-            values[field.name] = tuple(map(exact_uris(keys_seen_by(user, self._rows.rows)), keys))
+            values[field.name] = tuple(map(exact_uris(seen_keys), keys))
         else:
-            values[field.name] = tuple(map(pair_uri, keys))
+            values[field.name] = tuple(pair_uri(row.halves, seen_keys) for row in self.chosen)
         # The keys are named one by one, so the form's search terms stay empty.
         if form.field("terms"):
             values["terms"] = ()

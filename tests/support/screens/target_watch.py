@@ -67,8 +67,7 @@ def _compare_form(values, cluster, hsm_id, keys):
         assert name == hsm_id
     if keys is not None:
         for uri in (*values.get("key", ()), *values.get("keys", ())):
-            parts = uri.removeprefix("pkcs11:").split(";")
-            assert any(str(Uri(label=key.label)).removeprefix("pkcs11:") in parts for key in keys), (uri, keys)
+            assert Uri.parse(uri).label in {key.label for key in keys}, (uri, keys)
 
 
 def _compare_plan(plan, cluster, hsm_id, keys):
