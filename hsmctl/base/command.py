@@ -15,7 +15,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from typing import Self
 
 from hsmctl.base.cluster_names import ClusterNames
@@ -279,6 +279,14 @@ class AwsCommand(Advice):
         return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
 
 
+class AwsHelp(AwsCommand):
+    """A command that opens a help page of the AWS CLI, and so needs no profile or region."""
+
+    def in_context(self, _: ShellContext) -> AwsCommand:
+        """Return the command as it is."""
+        return self
+
+
 class OptionAdvice(Advice):
     """Advice to add or change a command-line option.
 
@@ -314,6 +322,12 @@ def parts_of(text: str) -> tuple[str, ...]:
 def commands_in(text: str) -> list[Command]:
     """Return the commands of hsmctl that a text suggests."""
     return [part for part in parts_of(text) if isinstance(part, Command)]
+
+
+def first_command(text: str) -> str:
+    """Return the first command in a text, with those that `&&` chains to it; empty if there is none."""
+    from_first = dropwhile(lambda part: not isinstance(part, Command | AwsCommand), parts_of(text))
+    return join_text("", takewhile(lambda part: isinstance(part, Command | AwsCommand) or part == " && ", from_first))
 
 
 def begins_with_aws(text: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from itertools import chain
 
@@ -18,6 +18,7 @@ from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client
 from hsmctl.net.rules.finding import FindingCode, HopKind, NetFinding, PairResult
+from hsmctl.net.rules.link_advice import link_advice
 from hsmctl.net.rules.link_history import LinkHistory, link_history
 from hsmctl.net.rules.links import Link, peering_links, site_links
 from hsmctl.net.rules.locate import locate_client, locate_hsm
@@ -32,6 +33,21 @@ _HIDING_LINKS = (
     FindingCode.LINK_SUMMARY_ROUTE,
 )
 """The finding codes which mean that part of a path, and any link in it, could not be read."""
+
+
+def advice_on_links(
+    inquiry: Inquiry, pairs: Sequence[PairResult], names: Mapping[str, str], doubts: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the advice for each client that needs the setting `links`. All mappings are by the client's address."""
+    by_address = replace(inquiry, clients=tuple(client for client in inquiry.clients if client.range))
+    links = client_links(by_address, pairs)
+    advice_by_client = {}
+    for client in by_address.clients:
+        own_pairs = [pair for pair in pairs if pair.client == client.name]
+        name = names.get(client.name, "")
+        if advice := link_advice(client, name, own_pairs, links[client.name], doubts.get(client.name, "")):
+            advice_by_client[client.name] = advice
+    return advice_by_client
 
 
 def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:

@@ -283,25 +283,7 @@ class BaseScreen(DataScreen):
         self.menu.open_other_screens()
 
     async def action_fix(self) -> None:
-        """Handle the key `f`: open the next step for the selected problem, or else for the worst one.
-
-        `problem` is the selected problem, or the worst that belongs on this screen, and `selected_fix` is by default
-        its next step. The first of these cases that applies decides.
-
-        1. The fix begins with a command, or it is the problem's own step and more than waiting. It is opened.
-
-        2. The problem is in progress (`PENDING`) or has a list of steps, and offers no command now. A message says what
-        comes next.
-
-        3. The problem's details are on another screen. That screen is opened.
-
-        4. The fix is only a sentence. It is shown.
-
-        5. There is no fix here, but there are problems. The step of `problem` is opened, or else that of the worst
-        problem of the cluster, or of all clusters.
-
-        6. The screen's last read failed with a hint. The hint is shown.
-        """
+        """Handle the key `f`: open the next step for the selected problem, or else for the worst one."""
         from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
         problem = self.problem

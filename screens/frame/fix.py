@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from hsmctl.base.command import AwsCommand, Blank, Command, begins_with_aws, option_values, parts_of
+from hsmctl.base.command import Blank, Command, first_command, option_values, parts_of
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
@@ -24,6 +24,7 @@ from hsmctl.screens.state.commands import command_list as commands
 from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.setting_advice import SET, adds_client_host
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.window import TextWindow
@@ -69,59 +70,49 @@ class FixAction(NamedTuple):
 
 
 def fix_action(fix: Fix) -> FixAction | None:
-    """Return what `f` does with a fix; None if its text does not begin with a command.
-
-    `parts_of` splits the text into commands and prose. If the first part is a command of the AWS CLI, it is copied. If
-    it is a `Command` of hsmctl, whose `verb` is its name, such as `sync check`, the first matching case decides:
-
-    1. A command in `_SCREENS` opens its screen, and `status` reloads the data, unless they have options. `client check
-    HOST` opens the clients' screen with that host selected.
-
-    2. `cluster up --signed-cert` continues in the wizard.
-
-    3. A command that has no counterpart in the UI (`UI_EQUIVALENTS`), or that is to probe from this machine
-    (`--local`), opens its form. The form is filled in with the `known_words`: the arguments and options that are not
-    placeholders.
-
-    4. Otherwise the UI's counterpart runs. A sync check gets the fix's options, `operation resume` the operation's id,
-    and any other the value of `--reason`.
-    """
-    text = fix.command or fix.says
+    """Return what `f` does with the first command of a fix, also within a sentence; None if it has no command."""
+    text = first_command(fix.command or fix.says)
+    if not text:
+        return None
+    says = fix.says if fix.command == text else str(fix)
+    if says == text:
+        says = ""
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
-        return step_action(fix) if begins_with_aws(text) else None
+        return FixAction("Copy the command", copied=text, says=says)
+    action = _command_action(suggested, fix.title)
+    return action._replace(copied=text, says=says)
+
+
+def _command_action(suggested: Command, title: str) -> FixAction:
+    """Return the screen or UI command that takes the place of a shell command, or else its form."""
+    if suggested.verb == SET and adds_client_host(suggested):
+        return FixAction("Add a client host", "client add")
+    if suggested.verb == SET:
+        return FixAction(title or "Change the setting")
     screen = _SCREENS.get(" ".join(suggested.verb.split()[:2]))
     if screen and not suggested.options:
-        return FixAction(fix.title or f"Open {screen.title}", screen.name)
+        return FixAction(title or f"Open {screen.title}", screen.name)
     if suggested.verb == "status" and not suggested.options:
         return FixAction("Read again", commands.REFRESH.name)
     if suggested.verb == "client check" and suggested.arguments:
         return FixAction("Check the host", commands.CLIENTS.name, client=suggested.arguments[0])
     if suggested.verb == "cluster up" and "--signed-cert" in suggested.options:
-        return FixAction("Continue", "proceed", text)  # the wizard asks for the certificate
+        return FixAction("Continue", "proceed")  # the wizard asks for the certificate
     command = UI_EQUIVALENTS.get(suggested.verb)
     if command is None or suggested.options.get("--local"):
-        return FixAction(
-            fix.title or command_title(suggested), form_line(suggested), text, fix.says if fix.command else ""
-        )
-    title = _TITLES[suggested.verb]
+        return FixAction(title or command_title(suggested), form_line(suggested))
+    usual_title = _TITLES[suggested.verb]
     if command is commands.CHECK:
         options = Command(suggested.verb, cluster=None, options=suggested.options).known_words
-        return FixAction(fix.title or title, shlex.join((command.name, *options)))
+        return FixAction(title or usual_title, shlex.join((command.name, *options)))
     argument = suggested.arguments[0] if command is commands.RESUME else _known_value(suggested, "--reason")
-    return FixAction(title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
+    return FixAction(usual_title, f"{command.name} {argument}".strip(), client=_known_value(suggested, "--client"))
 
 
 def step_action(fix: Fix) -> FixAction:
-    """Return the action that shows a step outside the UI, and copies its command, or else its sentence."""
-    commands_in_step = [part for part in parts_of(str(fix)) if isinstance(part, Command | AwsCommand)]
-    if fix.command:
-        return FixAction("Copy the command", copied=fix.command, says=fix.says)
-    if begins_with_aws(fix.says):
-        return FixAction("Copy the command", copied=fix.says)
-    if commands_in_step:
-        return FixAction("Show the step", copied=commands_in_step[0], says=fix.says)
-    return FixAction("Show the step", copied=fix.says, says=fix.says)
+    """Return what `f` does with any fix. One without a command is only shown."""
+    return fix_action(fix) or FixAction("Show the step", says=str(fix))
 
 
 def problem_action(problem: Problem) -> FixAction | None:
@@ -164,14 +155,11 @@ def _known_value(command: Command, option: str) -> str:
 async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction) -> None:
     """Open the plan, form or window of a fix, or show and copy it if only a shell can run it.
 
-    A step for HSMs or clients is refused while an operation changes the cluster, or has ended and its effect has not
-    been read yet (`unread_runs`). A hold or its release is always confirmed in a window, although the fix supplies the
-    reason; a release first needs changes to be allowed (`armed`). The file for AWS Support needs a complete sync check,
-    so one is started if there is none.
-
-    If the UI cannot run the step now, its shell command is shown and copied, or else the reason is shown. With neither,
-    the details of the selected row open.
+    A hold or its release is always confirmed in a window, although the fix supplies the reason.
     """
+    if isinstance(action.copied, Command) and action.copied.verb == SET and not action.line:
+        screen.run_worker(_ask_setting(screen, action), group="setting", description="")
+        return
     if action.line == "lab up" and screen.session.fleet.error is LAB_STOPPED:
         screen.app.run_worker(_start_lab(screen), group="operation")
         return
@@ -206,23 +194,32 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
     elif command and not refusal:
         await runner.perform(command, arguments, suggested=True)
         screen.hsmctl_app.show_client(action.client)
-    elif action.copied:
-        _show_and_copy(screen, action, refusal)
-    elif refusal:
-        screen.warn(refusal)
     else:
-        screen.action_describe()
+        _show_and_copy(screen, action, refusal)
+
+
+async def _ask_setting(screen: DataScreen, action: FixAction) -> None:
+    """Open the form of a `config set`, or copy the command if the UI may not change that setting."""
+    from hsmctl.screens.frame.settings_prompt import settings_prompt
+
+    prompt = await call(partial(settings_prompt, screen.hsmctl_app, screen.session.connection))
+    settings = prompt.offered([action.copied])
+    if not settings:
+        _show_and_copy(screen, action, "")
+    elif await prompt.ask(settings, about=screen.runnable(action.says)):
+        screen.hsmctl_app.look_anew()
 
 
 def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
-    """Show a step that must be taken outside the UI, and copy it. `refusal` says why the UI cannot run it."""
+    """Show a step that must be taken outside the UI, and copy its command. `refusal` says why it cannot run here."""
     text_to_copy = screen.runnable(action.copied)
     explanation = screen.runnable(action.says)
     lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (explanation, refusal) if text]
     if text_to_copy not in explanation:
         lines.append(((text_to_copy, TextRole.ACCENT),))
-    screen.app.push_screen(TextWindow("Next step", lines, text_to_copy))
-    copy_text(screen.app, text_to_copy)
+    screen.app.push_screen(TextWindow("Next step", lines, text_to_copy or explanation))
+    if text_to_copy:
+        copy_text(screen.app, text_to_copy, shown_as="the command")
 
 
 def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:

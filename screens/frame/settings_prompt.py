@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -38,12 +38,14 @@ class SettingsPrompt:
         """Return the `config set` commands in these texts that the form can do."""
         return offered_settings(advice, is_saved=self.is_saved)
 
-    async def ask(self, commands: Sequence[Command]) -> bool:
-        """Open the form for these commands. Returns whether any setting was made."""
+    async def ask(self, commands: Sequence[Command], about: str = "") -> bool:
+        """Open the form for these commands, below the advice `about`. Returns whether any setting was made."""
         note = "They last until you quit: this context is not in the configuration file."
         if self.is_saved:
             note = f"They are saved in {self.app.config_file}."
-        window = FormWindow(settings_form(commands), {}, partial(self._apply_settings, commands), note=note)
+        form = settings_form(commands)
+        form = replace(form, help=about or form.help)
+        window = FormWindow(form, {}, partial(self._apply_settings, commands), note=note)
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.app.push_screen(window, answer.set_result)
         return isinstance(await answer, FormAnswer)

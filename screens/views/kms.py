@@ -1,7 +1,7 @@
 """The screen of AWS KMS: the region's CloudHSM key stores with their keys, and keys with imported material.
 
 Stores and keys share one table, so both are converted to `KmsLine` rows. The `hsmctl kms` commands open as forms that
-are filled in from the selected row. A text that begins with `:` is a command for the UI's command line.
+are filled in from the selected row.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from hsmctl.base.text_format import instant, pluralize
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.rules.key import KmsKey
 from hsmctl.kms.rules.key_list import KmsKeyEntry, KmsKeyList
-from hsmctl.kms.rules.store import DISCONNECTED, FAILED, cause
+from hsmctl.kms.rules.store import FAILED, cause, next_command
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_title
 from hsmctl.screens.frame.own_data import OwnData
@@ -40,8 +40,6 @@ from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import Fact, command_lines, finding_lines, section
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
-
-_FIX_BY_STATE = {FAILED: ":repair_store", DISCONNECTED: ":connect_store"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +86,7 @@ def kms_lines(stores: Sequence[KeyStore], entries: Sequence[KmsKeyEntry]) -> Ite
 def _store_line(store: KeyStore) -> KmsLine:
     known_error = KEY_STORE_ERRORS.get(store.error)
     problem = cause(store.error)
-    if not problem and store.state in _FIX_BY_STATE:
+    if not problem and next_command(store):
         problem = f"the key store is {store.state.lower()}"
     advice = known_error.next if known_error else ""
     return KmsLine(
@@ -100,7 +98,7 @@ def _store_line(store: KeyStore) -> KmsLine:
         facts=_facts({"cluster": store.cluster_id, "ID": store.store_id}),
         problem=problem,
         advice=advice,
-        fix=_FIX_BY_STATE.get(store.state, ""),
+        fix=next_command(store),
         store=store.name,
     )
 
@@ -299,11 +297,7 @@ class KmsScreen(BaseScreen):
             yield from note_lines(sign(Mark.UNREADABLE), unknown, width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Return the detail pane of the selected row: its problem, its fix and its facts.
-
-        If the keyboard key `f` can run the fix, `fix_title` says what it does. Otherwise the fix is shown as a command
-        line.
-        """
+        """Return the detail pane of the selected row: its problem, its fix and its facts."""
         line = self.lines.current
         width = room.width
         if line is None:

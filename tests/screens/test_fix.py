@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
-from support.screens.stage import opened
+from support.screens.stage import NEVER, opened, staged
 from support.suggested_commands import parsed
 from support.world import CLUSTER, HSMS
+from support.world_faults import FAULTS, healthy
 
 from hsmctl.app import forms
-from hsmctl.base.command import join_text
+from hsmctl.base.command import AwsCommand, AwsHelp, join_text
 from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.frame.fix import fix_action
+from hsmctl.screens.frame.fix import fix_action, step_action
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
+from hsmctl.screens.state.commands.command_list import NOUNS
+from hsmctl.screens.widgets.window import TextWindow
 
 pytestmark = pytest.mark.extended
 
@@ -87,3 +93,64 @@ async def test_a_command_that_no_screen_declares_opens_filled_in() -> None:
         await stage.misses("$ hsmctl")
         await stage.enter(f"hsm remove {HSMS[0]} --region ap-south-1")
         await stage.sees("switch with :region ap-south-1 first")
+
+
+ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
+
+
+@pytest.mark.parametrize(
+    ("advice", "line", "copied"),
+    [
+        ("first ask, then run " + ALLOW + " && " + ALLOW + "; or wait", "", f"{ALLOW} && {ALLOW}"),
+        ("it is locked: " + parsed("user unlock bob") + ", then wait", "user unlock bob", "hsmctl user unlock bob"),
+        (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
+        (AwsHelp("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
+        ("ask AWS Support", "", ""),
+    ],
+)
+def test_only_the_command_of_a_sentence_is_opened_or_copied(advice, line, copied) -> None:
+    action = step_action(Fix.from_hint(advice))
+    assert action.line == line
+    assert action.copied == copied
+
+
+@pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])
+async def test_f_opens_or_copies_the_whole_fix_of_each_row_of_every_screen(noun, tmp_path, monkeypatch) -> None:
+    world = healthy()
+    for fault in ("net-acl", "key-missing", "user-locked", "client-ca"):
+        FAULTS[fault](world)
+    async with staged(world.hsmctl(world.context, folder=tmp_path), start_on="overview", every=NEVER) as stage:
+        app = stage.app
+        app.session.arming.arm()
+        await stage.press("c")
+        app.go(noun, app.session.fleet.cluster(CLUSTER), HSMS[0] if noun == "hsm" else "")
+        await stage.settle()
+        screen = app.current_screen
+        performed = []
+
+        async def perform(command, *_, **__):
+            performed.append(command)
+
+        monkeypatch.setattr(screen.runner, "perform", perform)
+        monkeypatch.setattr(app, "check", lambda cluster, *_, **__: performed.append(cluster))
+        for _ in screen.table.rows.shown:
+            if advice := screen.runnable(str(screen.selected_fix)):
+                await _check_fix(stage, advice, performed)
+            screen.table.action_move(1)
+
+
+async def _check_fix(stage, advice, performed) -> None:
+    app = stage.app
+    screen = app.screen
+    performed.clear()
+    app.copy_to_clipboard("")
+    await screen.action_fix()
+    await stage.until(lambda: performed or app.screen is not screen, advice)
+    if isinstance(app.screen, TextWindow) and app.clipboard:
+        assert app.clipboard in advice
+        assert app.clipboard.count(" && ") == advice.count(" && ")
+        assert re.match("aws |hsmctl config ", app.clipboard)
+    elif isinstance(app.screen, TextWindow):
+        assert not re.search(r"^:|\b(aws|hsmctl) (?!help)[a-z].* --", advice)
+    if app.screen is not screen:
+        await stage.press("escape")

@@ -33,3 +33,14 @@ async def test_a_new_key_is_selected(tmp_path):
         await stage.sees("What happens")
         await stage.press("ctrl+j")
         await stage.until(lambda: stage.app.current_screen.table.current.key == "alias/invoices", "the new key")
+
+
+async def test_f_opens_the_plan_that_connects_a_key_store(tmp_path):
+    world = KmsWorld(tmp_path).connected()
+    world.run("kms store disconnect --allow-outage test")
+    async with staged(world.hsmctl()) as stage:
+        stage.app.session.arming.arm()
+        await stage.press("M")
+        await stage.sees("f  Connect")
+        await stage.pilot.press("f")
+        await stage.sees("What happens", "Connect key store orders")

@@ -86,8 +86,8 @@ async def test_a_fix_says_that_more_follow_and_an_allowed_path_offers_none() -> 
         await stage.press("n")
         await stage.sees("Cause and fix 1 of 6", "Copy fix")
         await stage.press("f")
-        await stage.sees("5 more to follow")
-        await stage.press("h", "h")
+        await stage.sees("5 more to follow", *stage.app.clipboard.split())
+        await stage.press("escape", "h", "h")
         await stage.sees("Path app1 → hsm-1")
         assert "Copy fix" not in stage.text
 
@@ -106,7 +106,7 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         assert world.network.calls == calls
         outbound = {"RuleNumber": 1, "Egress": True, "RuleAction": "allow", "Protocol": "-1", "CidrBlock": "0.0.0.0/0"}
         row(document, "NetworkAcls", "acl-h")["Entries"].append(outbound)
-        await stage.press("1", "r")
+        await stage.press("escape", "1", "r")
         await stage.settle()
         stage.app.go("net", stage.app.last_cluster)
         assert stage.app.current_screen.pair is None
@@ -114,6 +114,38 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         await stage.until(lambda: screen.pair and screen.pair.primary.code == "NACL_FWD_INGRESS_DENY", "the new cause")
         await stage.press("f")
         assert "--ingress" in stage.app.clipboard
+
+
+@pytest.mark.parametrize("is_saved", [True, False])
+async def test_f_sets_the_links_where_the_command_line_advises_it(is_saved, tmp_path, monkeypatch) -> None:
+    world, connection, _ = prepared("transit-vpn")
+    client = replace(connection.context.clients[0], links=("vpn-0dead",))
+    file = tmp_path / "config.toml"
+    if is_saved:
+        file.write_text(f'[[context.prod.clients]]\nname = "app1"\nsource = "{client.source}"\nlinks = ["vpn-0dead"]')
+    monkeypatch.setenv("HSMCTL_CONFIG", str(file))
+    async with staged(world.hsmctl(replace(connection.context, name="prod", clients=(client,)))) as stage:
+        await stage.press("n")
+        await stage.sees("clients.app1.links")
+        await stage.pilot.press("f")
+        if is_saved:
+            await stage.sees("Links of app1 *")
+            await stage.press(*"vpn-1", "ctrl+j")
+            await stage.misses("clients.app1.links")
+            assert 'links = ["vpn-1"]' in file.read_text()
+        else:
+            await stage.sees("Next step")
+            assert stage.app.clipboard == "hsmctl config set clients.app1.links NAME,NAME --lab"
+
+
+async def test_a_blocked_path_is_fixed_before_its_links_are_named() -> None:
+    world, connection, _ = prepared("vpn-without-tunnels")
+    client = replace(connection.context.clients[0], links=("vpn-0dead",))
+    async with staged(world.hsmctl(replace(connection.context, clients=(client,))), (200, 55)) as stage:
+        await stage.press("n")
+        await stage.sees("clients.app1.links")
+        await stage.press("f")
+        assert stage.app.clipboard.startswith("aws ec2 ")
 
 
 async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:

@@ -30,10 +30,9 @@ from hsmctl.net.collect import Collection, NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import Inquiry, load
-from hsmctl.net.links import client_links
+from hsmctl.net.links import advice_on_links
 from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import PairResult
-from hsmctl.net.rules.link_advice import link_advice
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -133,15 +132,8 @@ class LoadedInquiry:
         """Add a warning for each client that needs the setting `links`. A snapshot file does not read settings."""
         if self.cluster is None:
             return self
-        by_address = replace(self.inquiry, clients=tuple(client for client in self.inquiry.clients if client.range))
-        links = client_links(by_address, pairs)
-        warnings = list(self.warnings)
-        for client in by_address.clients:
-            own_pairs = [pair for pair in pairs if pair.client == client.name]
-            name = self.names.get(client.name, "")
-            if advice := link_advice(client, name, own_pairs, links[client.name], self.doubts.get(client.name, "")):
-                warnings.append(advice)
-        return replace(self, warnings=tuple(warnings))
+        advice = advice_on_links(self.inquiry, pairs, self.names, self.doubts)
+        return replace(self, warnings=(*self.warnings, *advice.values()))
 
     def show(self, session: Session, view: View[T], document: T, code: int) -> int:
         """Print the document and return the exit code. For a snapshot file, no account or region is named."""

@@ -66,6 +66,8 @@ class Reachability:
     """Number of AWS requests that failed."""
     links: Mapping[str, Sequence[Link]] = field(default_factory=dict)
     """The peerings, VPNs and other links on each client's paths, by the client's id or address."""
+    link_advice: Mapping[str, str] = field(default_factory=dict)
+    """The advice for each client that needs the setting `links`."""
     histories: Histories = field(default_factory=Histories)
     """The state of each link over the last day, from CloudWatch."""
     reach: ClientReach | None = None
@@ -121,7 +123,7 @@ class Reachability:
 
     def more_fixes(self, fix: str) -> str:
         """Say how many fixes are needed besides this one; empty if none."""
-        if others := set(self.fixes) - {fix}:
+        if fix in self.fixes and (others := set(self.fixes) - {fix}):
             return f"Apply it, then press r: {len(others)} more to follow"
         return ""
 
@@ -132,6 +134,12 @@ class Reachability:
     def past_test(self, pair: PairResult) -> PastProbe | None:
         """Return the stored test of this path."""
         return self.past_tests.get((self.client_name(pair), pair.hsm))
+
+    def due_link_advice(self, pair: PairResult) -> str:
+        """Return the advice to name the client's links, unless the path is blocked and so needs its own fix first."""
+        if pair.verdict is NetVerdict.BLOCKED:
+            return ""
+        return self.link_advice.get(pair.client, "")
 
     def admission(self, pair: PairResult) -> tuple[str, str]:
         """Return a caution about the fix of this path, and hsmctl's own command for it; both may be empty."""

@@ -18,7 +18,7 @@ from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
-from hsmctl.net.links import LinkHistories, client_links
+from hsmctl.net.links import LinkHistories, advice_on_links, client_links
 from hsmctl.net.rules.endpoint import Client, parse_client
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.content.reachability import Reachability, lacks_admission
@@ -47,19 +47,7 @@ async def read_paths(session: ContextSession, cluster: Cluster, more: Sequence[s
 
 
 def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequence[str]) -> Reachability:
-    """Collect the network from AWS, and judge the path from each client to each HSM.
-
-    The clients are the cluster's configured ones that have a `source` (an AWS id or address), and `extra_clients`.
-    Without clients or HSMs, the result is empty. Otherwise a snapshot of the network between them is collected, and
-    `explain` judges each *pair* of a client and an HSM, in the client's IP version.
-
-    A configured client that the cluster's security group blocks gets advice: a caution, and the hsmctl command that
-    allows the client. A read-only context could not run that command, so only the caution is kept.
-
-    The result also has the *links* on each client's paths (peerings, VPNs and Direct Connect interfaces), and their
-    states over the last day from CloudWatch (`histories`). `for_shell` makes the commands in its texts name this
-    context.
-    """
+    """Collect the network from AWS, and judge the path from each client to each HSM."""
     expected_clients = connection.use(ExpectedClients)
     entries = expected_clients.entries(cluster)
     names_by_source = {entry.source: entry.name for entry in entries if entry.source}
@@ -87,6 +75,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
         # A hole is data that could not be read. If another `account` owns it, no request has failed.
         failed_requests=sum(not hole.account for hole in collection.holes),
         links=links,
+        link_advice=for_shell(advice_on_links(inquiry, pairs, names_by_source, collection.doubts), connection.context),
         histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),
     )
 

@@ -110,12 +110,7 @@ def hop_lines(forward: NetPath, reply: NetPath) -> Sequence[HopLine]:
 def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list[Spans]:
     """Return a table with a row for each hop, and the result of the request and of the reply in it.
 
-    If the rows and the heading do not fit in `room`, the hops that let the packets pass are left out, except the client
-    and the HSM. If that is still too high, these two go as well. A last line counts what was left out. A hop that does
-    not pass is always shown, and its row is tinted by the worse of its two directions.
-
-    The first column, with the part of the network, is left out below a width of 96. Spare width goes to the gaps
-    between the columns, which have 2 to 8 characters.
+    If there is too little room, hops that pass are left out.
     """
     hops = hop_lines(pair.forward, pair.reply)
     rows = list(zip(_location_labels(hops), hops, strict=True))
@@ -253,15 +248,12 @@ def _fault_text(hop: Hop, pair: PairResult) -> str:
 def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResult, room: Size) -> list[Spans]:
     """Return the causes of a blocked path with their fixes, the result of the connection test, and notes.
 
-    The main cause comes first. If it is that the cluster's security group does not allow the client, `admission` may
-    supply a caution and hsmctl's own command, which is shown before the AWS CLI command. Findings that do not keep the
-    path from being reachable (`decides` is false) become notes. The client's other failing paths follow as far as there
-    is room.
-
     Args:
         paths: The paths from the same client to all HSMs.
     """
     blocks: list[Sequence[Spans]] = []
+    are_links_due = bool(reachability.due_link_advice(pair))
+    has_copy_hint = room.height > _MAX_HEIGHT_WITHOUT_COPY_HINT and not are_links_due
     causes = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
     for finding in causes:
         blocks.append(_labelled_lines("Cause", _sentence(finding), TextRole.STRONG, room.width))
@@ -270,7 +262,7 @@ def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResu
         blocks.append(_fix_lines(command or finding.fix, room.width))
         if command:
             blocks.append(_fix_lines(finding.fix, room.width, "In AWS"))
-        elif finding is pair.primary and begins_with_aws(finding.fix) and room.height > _MAX_HEIGHT_WITHOUT_COPY_HINT:
+        elif finding is pair.primary and begins_with_aws(finding.fix) and has_copy_hint:
             blocks.append(
                 [
                     (
@@ -280,6 +272,9 @@ def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResu
                     )
                 ]
             )
+    if link_advice := reachability.link_advice.get(pair.client):
+        position = 0 if are_links_due else len(blocks)
+        blocks.insert(position, _labelled_lines("Links", link_advice, TextRole.PLAIN, room.width))
     untested_text = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
     test_result = _test_result_text(reachability, pair)
     if test_result or not causes:
@@ -339,15 +334,7 @@ def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
 
 
 def probe_words(reachability: Reachability, pair: PairResult) -> str:
-    """Return the result of the connection test in a few words, such as "connected in 1.2 ms".
-
-    Without either, a stored earlier test is "passed" or "failed", and without that the path is "not tested". An error
-    is "could not test".
-
-    A result is "connected" if the probe and the configuration together show that the path is reachable (`Mark.PROVED`).
-    Any other is the name of the probe's outcome, such as "timed out". The time, if connections opened, is the median of
-    their opening times (`p50`).
-    """
+    """Return the result of the connection test in a few words, such as "connected in 1.2 ms"."""
     probe = reachability.answer(pair)
     if probe is None and (test := reachability.past_test(pair)):
         return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"

@@ -23,6 +23,7 @@ from textual.geometry import Size
 from textual.worker import Worker, WorkerCancelled
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import begins_with_aws, commands_in
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
@@ -35,7 +36,7 @@ from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
-from hsmctl.screens.frame.fix import fix_action
+from hsmctl.screens.frame.fix import form_line, open_fix, step_action
 from hsmctl.screens.state.background.background_threads import stream
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
@@ -56,7 +57,6 @@ from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.views.net.links import link_lines
 from hsmctl.screens.views.net.path import cause_lines, hop_lines, path_lines, probe_words
 from hsmctl.screens.widgets.banner import verdict_lines
-from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.facts import error_details, error_lines
@@ -289,6 +289,8 @@ class NetScreen(ClusterBaseScreen):
         the AWS CLI command. The fix of another path is never offered.
         """
         pair = self.pair
+        if pair and (advice := self._reachability.due_link_advice(pair)):
+            return Fix(says=advice, title="Name the links")
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
             return Fix.from_hint(command or pair.primary.fix)
@@ -296,16 +298,6 @@ class NetScreen(ClusterBaseScreen):
         if problem and problem.cause is not Cause.PATH:
             return problem.next_step
         return NO_FIX
-
-    @property
-    def _fix_runs_here(self) -> bool:
-        """Whether the UI can run the selected fix itself; otherwise the fix can only be copied.
-
-        `action.line` is the UI command, as typed after `:`. It is of no use if it is empty, or is this screen's own
-        name (`noun`), which would only open this screen again.
-        """
-        action = fix_action(self.selected_fix)
-        return action is not None and action.line not in ("", self.noun)
 
     @property
     def selected_id(self) -> str | None:
@@ -318,10 +310,10 @@ class NetScreen(ClusterBaseScreen):
         if not self._reachability.pairs:
             return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
-        if self._fix_runs_here:
-            commands.append(FIX)
-        elif self.selected_fix:
+        if begins_with_aws(str(self.selected_fix)):
             commands.append(FIX._replace(label="copy fix"))
+        elif self.selected_fix:
+            commands.append(FIX)
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
@@ -398,19 +390,15 @@ class NetScreen(ClusterBaseScreen):
             self._redraw_matrix()
 
     async def action_fix(self) -> None:
-        """Handle the key `f`. The first case that applies decides.
-
-        A fix that the UI can run is opened, and any other fix is copied to the clipboard. If the shown path has no fix
-        and the screen's problem is not about the selected client, that problem's client is selected. During the first
-        read, a message says that it is still running. Otherwise the base class chooses, for example the fix of the
-        cluster's worst problem.
-        """
+        """Open the fix of the shown path. If it has none, go to the client that has a problem."""
         problem = self.problem
         selected = self.matrix.current
-        if self._fix_runs_here:
-            await super().action_fix()
-        elif command := str(self.selected_fix):
-            copy_text(self.app, command, title=self._reachability.more_fixes(command))
+        if fix := self.selected_fix:
+            action = step_action(fix)
+            if action.line == self.noun:  # this screen is open already, so the command's options matter
+                action = action._replace(line=form_line(commands_in(action.copied)[0]))
+            says = action.says or self._reachability.more_fixes(action.copied)
+            await open_fix(self, self.runner, action._replace(says=says))
         elif problem and selected and problem.client != selected.name:
             self.select_client(problem.client)
         elif self._read_at is None and self._activity:
@@ -539,11 +527,7 @@ class NetScreen(ClusterBaseScreen):
         self.update_header()
 
     def _redraw_matrix(self) -> None:
-        """Show the result. The panels get their height here, so that moving the cursor needs no layout.
-
-        The path panel is as high as the longest path, up to about half of a tall screen or a quarter of a short one. A
-        short screen has no Links panel, and if all paths are open it gives the room of the bottom panels to the path.
-        """
+        """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
         self._reachability = replace(self._reachability, past_tests=self._past_tests())
         reachability = self._reachability
         size = self.app.size
@@ -568,7 +552,8 @@ class NetScreen(ClusterBaseScreen):
             max_height = size.height // 2 - 2
         else:
             max_height = size.height // 4 - 1
-        self._bottom_panels.display = bool(reachability.pairs) and (tall or not all_paths_good)
+        needs_room = bool(reachability.link_advice) or not all_paths_good
+        self._bottom_panels.display = bool(reachability.pairs) and (tall or needs_room)
         if self._bottom_panels.display:
             self._path_panel.styles.height = min(hops + 3, max_height)
         else:
