@@ -17,7 +17,7 @@ from hsmctl.net.explain import Inquiry
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.rules.accounts import Accounts
 from hsmctl.net.rules.endpoint import Client
-from hsmctl.net.rules.finding import FindingCode, HopKind, NetFinding, PairResult
+from hsmctl.net.rules.finding import SAME_VPC, FindingCode, HopKind, NetFinding, PairResult
 from hsmctl.net.rules.link_advice import link_advice
 from hsmctl.net.rules.link_history import LinkHistory, link_history
 from hsmctl.net.rules.links import Link, peering_links, site_links
@@ -77,7 +77,7 @@ def why_no_links(pairs: Sequence[PairResult]) -> NetFinding | None:
     """
     for pair in pairs:
         for finding in pair.findings:
-            if finding.code in _HIDING_LINKS and pair.link != "same VPC":
+            if finding.code in _HIDING_LINKS and pair.link != SAME_VPC:
                 return finding
         if not pair.link:
             return pair.primary

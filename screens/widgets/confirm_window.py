@@ -36,7 +36,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
-from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
+from hsmctl.change.rules.plan_checks import distinct_checks, fold_checks, loss_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.facts.step_counter import has_phases, numbered_rows, rows_by_phase
@@ -393,7 +393,7 @@ class ConfirmWindow(Window[Plan | None]):
         return plan_text.permission_lines(self._plan, width, command)
 
     def _compose_foot(self) -> ComposeResult:
-        yield _text_pane(partial(plan_text.compared_lines, plan_text.checks_of(self._plan)))
+        yield _text_pane(partial(plan_text.compared_lines, distinct_checks(self._plan)))
         if self._offer.without_clients:
             yield Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
         for name, reason in self._reasons.items():
@@ -666,7 +666,7 @@ class ConfirmWindow(Window[Plan | None]):
         key_queue_of(self).note_shown()
         if self._failed:
             self._show_message(Mark.ATTENTION, f"Checked again: {pluralize(len(self._failed), 'check')} still failed")
-        elif any(check.is_partial for check in plan_text.checks_of(self._plan)):
+        elif any(check.is_partial for check in distinct_checks(self._plan)):
             self._show_message(Mark.UNREADABLE, "Checked again: no check failed, but some were made only in part")
         else:
             self._show_message(Mark.REPORTED, "Checked again: all checks passed")

@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, list_names, pluralize
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
+from hsmctl.change.rules.plan_checks import distinct_checks
 from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.change.rules.shared_inputs import StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -221,12 +222,6 @@ def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
             yield "On failure", "the old HSM is kept until the new one is ready"
 
 
-def checks_of(plan: Plan) -> Sequence[Precondition]:
-    """Return the preconditions of the plan and its steps, without duplicates."""
-    step_checks = (check for step in plan.steps for check in step.preconditions)
-    return list({(check.what, check.why, check.holds): check for check in (*plan.preconditions, *step_checks)}.values())
-
-
 def compared_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
     """Yield the full fingerprints that the operator must compare with another source before applying.
 
@@ -293,7 +288,7 @@ def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
     yield from cost_lines(plan, width)
     yield from warning_lines(plan.warnings, width)
     yield from permission_lines(plan, width)
-    if checks := checks_of(plan):
+    if checks := distinct_checks(plan):
         yield from ((), heading("Checks when it was planned"), *check_lines(map(wording.check, checks), width))
 
 

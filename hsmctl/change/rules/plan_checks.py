@@ -28,6 +28,11 @@ class FoldedChecks:
     passed: tuple[Precondition, ...]
 
 
+def distinct_checks(plan: Plan) -> list[Precondition]:
+    """Return the preconditions of the plan and its steps; those that read alike are one."""
+    return list({(check.what, check.why, check.holds): check for check in plan.checks}.values())
+
+
 def fold_checks(plan: Plan) -> FoldedChecks:
     """Sort a plan's checks into groups, without duplicates.
 
@@ -37,10 +42,7 @@ def fold_checks(plan: Plan) -> FoldedChecks:
     If the plan checks for a last copy of a key, incomplete comparisons of key counts are left out. That check reports
     the same missing data, and names the users whose keys were not listed.
     """
-    step_checks = (check for step in plan.steps for check in step.preconditions)
-    checks = list(
-        {(check.what, check.why, check.holds): check for check in (*plan.preconditions, *step_checks)}.values()
-    )
+    checks = distinct_checks(plan)
     passing = [check for check in checks if check.holds and not check.fingerprint]
     partial = [check for check in passing if check.is_partial and not check.limit]
     if any(check.key == SafetyCheck.LAST_COPY for check in checks):

@@ -323,6 +323,7 @@ class HopKind(StrEnum):
     """A VPN or a virtual interface with findings, beside the one that the path takes."""
 
 
+SAME_VPC = "same VPC"
 _LINKS = {
     HopKind.CLIENT_VPN: "Client VPN",
     HopKind.DIRECT_CONNECT: "Direct Connect",
@@ -380,10 +381,10 @@ class PairResult:
             if kind in kinds:
                 return name
         if self.primary is None:
-            return "same VPC"
+            return SAME_VPC
         routed_locally = all(any(hop.leads_to == "local" for hop in path.hops) for path in (self.forward, self.reply))
         if routed_locally and HopKind.SECURITY_GROUP in kinds and not self._overlaps:
-            return "same VPC"
+            return SAME_VPC
         return ""
 
     @property
