@@ -126,22 +126,9 @@ class PasswordChanges(Service):
     def add_stored_password_check(self, plan: Plan, cluster: Cluster, name: str) -> Plan:
         """Require a confirmation if the plan may give a user another password than its applications have.
 
-        This is for plans that set the stored password of the user `name` again, such as an unlock. A plan that sets
-        only typed passwords is returned unchanged. If the place is empty and the plan would generate a password, that
-        must be confirmed.
-
-        Otherwise the journal's last change of the password (`stored.change`) is consulted. The stored password *may be
-        old* if that change saved its password in another place (`moved_to`), still has it pending, or left the old one
-        in the context's place (`left_in`). If the other place has the same password as the stored one, it is neither
-        old nor another cluster's. The first of these cases applies:
-
-        1. It may be old, and the other place has a different password or the HSMs have refused it: Conflict is raised.
-
-        2. The HSMs have refused it: the plan must be confirmed.
-
-        3. The place may hold another cluster's password (`other_owners`): the plan must be confirmed.
-
-        4. It only may be old: the plan gets a warning.
+        This is for plans that set the stored password again, such as an unlock. One that is known to be old is refused,
+        one that the HSMs have refused or that may be another cluster's must be confirmed, and one that only may be old
+        gets a warning.
 
         Raises Denied if the place of the newer password may not be read.
         """
@@ -283,15 +270,9 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Plan to replace the password in a place, which keeps the old one until the HSMs have the new one.
 
-        The old password is copied first, because earlier backups and clones of the cluster still have it. That is
-        skipped only if the place has no usable password, and `needs_copy` is false: the user is no admin, and no other
-        cluster may be a clone. If IAM forbids the copy, `allowed_suffix` names the store's own old version instead.
-
-        The plan is refused if another cluster reads the same place (`sole_use`).
-
-        An earlier rotation may have left a pending password, which this one overwrites. If that is the admin's own and
-        is known to be set on the HSMs, the plan is refused. If it only may be set, or is another user's, the plan
-        warns. It also warns of a pending password that no recorded step has set (`has_stale`).
+        The old password is copied first, because earlier backups and clones of the cluster still have it. The pending
+        password of an earlier rotation is overwritten, so the plan is refused if that is the admin's own and the HSMs
+        have it.
         """
         rotation = self.use(PasswordRotation)
         places = self.use(PasswordPlaces)
@@ -343,15 +324,8 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Plan a change that overwrites no stored password.
 
-        The new password is the one in `place`, a generated one if that place is empty, or a typed one if there is no
-        place. If the context reads another place, the plan warns that the old password stays there.
-
         A change to the same password would go unnoticed, so it is refused where that can be tested. The admin's own
-        password can simply be compared. Another user's needs a login, which is possible only if the user has no MFA and
-        is `healthy`: unlocked, and the same on every HSM.
-
-        A typed password is tested when it is set (`must_differ`). A stored one gets a step of its own; for another
-        user, only if it may be the current one, and a warning replaces the step if no login is possible.
+        password can be compared. Another user's needs a login, and so a `healthy` user without MFA.
         """
         passwords = self.use(Passwords)
         role = RoleInputs.of(setting_steps[0].inputs).role

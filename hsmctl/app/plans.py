@@ -76,22 +76,8 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
-    The tables above give the default. It is replaced where it could not work or would show the wrong thing, depending
-    on the plan's `noun`, the command group that made it:
-
-    `key`: without a cluster, the command lists the keys of the token that was changed, or all tokens if the context
-    lacks that one. With a cluster it is `sync check`, unless the context has tokens or is the lab, whose HSMs are
-    tokens (`hsms_are_tokens`).
-
-    `kms`: after a change of KMS keys, it lists those instead of the key stores.
-
-    `user`: if the change has cost a user its MFA key or quorum registration, it is the command that restores that.
-
-    `client`: a plan without an AWS `account` has only installed packages for key operations, and gets `token list`.
-    Otherwise the default `client check` gets the cluster of the last step, and the host if the plan was for one. The
-    plan's `subject` is "client-HOST" for one client host, and "clients" for several.
-
-    After a backup was copied, the command gets the region of the copy.
+    The tables above give the default. It is replaced where it could not work or would show the wrong thing. A `client`
+    plan without an AWS `account` has only installed packages for key operations.
 
     Args:
         step_results: The results of the plan's steps, such as the id of a new cluster.

@@ -150,13 +150,7 @@ class Activations(Service):
     def _fix_for_unreachable_hsm(self, cluster: Cluster, error: HsmctlError) -> str:
         """Return the next step for an operator whose client host cannot reach the HSM.
 
-        The first of these that applies is advised. If the host cannot be read or serves another cluster, get a usable
-        one. If the cluster's security group lacks a rule for it, run `client add`. If it lacks the HSM addresses or the
-        cluster's CA, run `client fix`, with `--ca` unless hsmctl has the CA's certificate. Otherwise the error's own
-        hint is returned.
-
-        `joins_groups` means that a new cluster's security group allows the client hosts from the start. That is the
-        default in the lab.
+        With `joins_groups`, the lab's default, a new cluster's security group allows the client hosts from the start.
         """
         hosts = self.use(UpHosts)
         name = hosts.activation_host_name(cluster)

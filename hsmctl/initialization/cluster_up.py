@@ -190,16 +190,8 @@ class ClusterUp(Service):
     ) -> Plan:
         """Build the plan; `plan` calls this on a connection that already has the `inherited` settings.
 
-        It chooses the client hosts, finds the CA and lists the missing steps. Their last is always the sync check or,
-        if an offline CA has yet to sign, the export of the CSR; such a plan buys at most the first HSM.
-
-        The CA, the context and the match between the cluster and the options are always checked. If only the sync check
-        is left, the cluster is complete and the plan gets no steps. Otherwise the hosts, mutual TLS, passwords and
-        quota are checked too. Zones that will probably refuse a new HSM (`doubts`) give warnings.
-
-        A plan with steps is confirmed by typing the cluster's name. The plan also carries the settings that the context
-        lacks for the cluster: the CA's file, and the hosts (`to_list`) if the cluster needs its own list. Failed
-        preconditions for which the operator gave a reason with --switch-client or --allow-unreachable are waived.
+        If an offline CA has yet to sign, the plan buys at most the first HSM, and ends with the export of the CSR. The
+        plan for a complete cluster has no steps.
 
         Args:
             cluster: The existing cluster, or a placeholder without an id if the plan creates it.

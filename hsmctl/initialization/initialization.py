@@ -344,13 +344,7 @@ class Initializations(Service):
     def _build_plan(self, cluster: Cluster, steps: tuple[Step, ...], proofs: Proofs, allow_unreachable: str) -> Plan:
         """Build the plan, adding the checks of the client host that is to activate the cluster.
 
-        After the initialization, a host must run cloudhsm-cli to set the first admin's password. If the settings have
-        no host, the plan only warns. Otherwise the host's cloudhsm-cli and network path become preconditions, which can
-        be waived because the operator may activate from another machine.
-
-        `activation_check` says whether the host is free, that is, not configured for another cluster. If it is not, or
-        could not be read (`unknown`), the plan warns. If it certainly is not free, the title says so too, and every
-        failed check advises adding a host.
+        These checks can be waived, because the operator may activate from another machine.
         """
         (submission,) = (Submission.of(step.inputs) for step in steps if step.action == ClusterAction.INITIALIZE)
         title = f"initialize {cluster.cluster_id}"

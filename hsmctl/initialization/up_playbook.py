@@ -214,16 +214,8 @@ class UpSteps(Service):
     def _set_up_client(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Install the CA's certificate and the HSM addresses on a client host, where they are missing.
 
-        The certificate is the one in the step or, if the CSR was signed after planning, the one in the state folder.
-        Before the cluster is initialized, the step fails if another CA than the planned one has signed.
-
-        The host is read again, and refused if it now serves another cluster (`host.use`) and the plan has no reason for
-        taking it (`inputs.switch`). If the context's `customer_ca` file does not exist yet, the certificate is written
-        there.
-
-        Then the certificate is installed at each path that the host's configuration names (`state.ca_files`), and the
-        addresses are configured. A host that named no such path gets the certificate last, at the paths in its new
-        configuration.
+        The step has no certificate if the CSR was signed after planning; the state folder has it then. A host whose
+        configuration names no path for it gets it last, at the paths in its new configuration.
         """
         inputs = ClientInputs.of(step.inputs)
         cluster = self._cluster(results)

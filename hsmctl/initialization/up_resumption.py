@@ -71,20 +71,8 @@ class UpResumption(Service):
     def is_overtaken(self, operation: Operation) -> bool:
         """Return whether the operation is out of date, because the cluster was changed outside it.
 
-        The answer depends on how far the operation has come. A change that its own unfinished step may have made
-        (`changed`) is not taken as a change from outside.
-
-        Before the cluster's creation is done: it is out of date if a cluster has the name although that step cannot
-        have made it, or if that cluster already has HSMs.
-
-        After the creation: it is out of date if the cluster is gone, unless it is still waiting for the new cluster.
-
-        Before the certificate is submitted or the CSR exported: it is out of date if the cluster is initialized, or an
-        offline CA has signed a new certificate.
-
-        Before the activation: it is out of date if the cluster needs no activation any more.
-
-        A plan of 0.6.0 or earlier is out of date if it would test the login of an admin that may have existed before.
+        A change that its own unfinished step may have made is not taken as one from outside. A plan of 0.6.0 or earlier
+        is also out of date if it would test the login of an admin that may have existed before.
         """
         activates = any(step.action == ClusterAction.ACTIVATE for step in operation.plan.steps)
         if not activates and _find_remaining_step(operation, ClusterAction.PROVE_LOGIN) and may_be_replaced(operation):
@@ -133,17 +121,9 @@ class UpResumption(Service):
     def _host_checks(self, operation: Operation) -> tuple[Precondition, ...]:
         """Before the operation buys or initializes anything more, check its client host and the network again.
 
-        Nothing is checked if the cluster may already be initialized and not activated: anyone who reaches its HSM can
-        take it over, so nothing must delay the activation. Nor is anything checked if AWS does not list the created
-        cluster.
-
-        The host is named in the last step's inputs (`Ending`). Three things are checked. First, cloudhsm-cli starts on
-        the host and is recent enough. Second, the AWS network lets the host reach the HSMs, counting the zones and the
-        security group rules that the remaining steps will add. Third, the host's client can be changed, and is not
-        configured for another cluster.
-
-        These checks are put into a plan without steps, so that the operator's reasons for `--switch-client` and
-        `--allow-unreachable` waive them as they did at first.
+        Nothing is checked if the cluster may be initialized and not activated: anyone who reaches its HSM can take it
+        over, so nothing must delay the activation. The checks are put into a plan without steps, so that the operator's
+        reasons waive them as they did at first.
         """
         steps = [record.step for record in operation.left]
         creates_or_initializes = any(step.action in (*_CREATIONS, ClusterAction.INITIALIZE) for step in steps)

@@ -38,10 +38,7 @@ class LaterOptions(Inputs):
 def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
     """Return the command that continues after the cluster's last pause; None if it never paused.
 
-    The options come from the paused plan. Its last step stores the `LaterOptions`. While the cluster is uninitialized,
-    the command also repeats the options for verifying the hardware, and has a placeholder (`Blank`) for the signed
-    certificate. The cluster is called by its name if that is what confirmed the plan (`confirmed_by`), and else by its
-    id.
+    The options come from the paused plan.
 
     Args:
         operations: The plans that were started, from the journal, oldest first.

@@ -62,16 +62,8 @@ def zone_doubts(
 ) -> ZoneDoubts:
     """Find the doubtful zones from AWS's list, which is only an indication, and recent operations.
 
-    An unlisted zone is doubtful unless the cluster has a working HSM there. The operations of the last day then apply
-    in order, with their steps that request an HSM or wait for one:
-
-    A step that created an HSM clears the doubt. Its results (`found`) have the HSM's id under the step's input `name`.
-
-    A CreateHsm whose error became the `reason` for closing its operation makes the zone doubtful. The zone moves to the
-    end of `reasons`, so that it is tried again last.
-
-    An HSM that AWS began to create and that then failed makes the zone doubtful only if it has no working HSM and the
-    cluster has more than two zones. With two zones, avoiding one would put all HSMs into the other.
+    A zone that refused an HSM moves to the end of `reasons`, so that it is tried again last. An HSM that was accepted
+    and then failed casts no doubt in a cluster of two zones, because all HSMs would go into the other.
 
     Args:
         unlisted: The cluster's zones for which AWS does not list CloudHSM.

@@ -218,16 +218,7 @@ def _describe_writes(integration: Integration, files: FileChanges) -> str:
 def _choose_service_verb(change: IntegrationChange, files: FileChanges, service: ServiceState) -> str:
     """Choose whether the service is reloaded or restarted. A restart also starts a stopped service.
 
-    A reload keeps connections, but also the old environment, login and the library's list of keys. So all of this must
-    hold:
-
-    1. An existing integration of NGINX, Apache or HAProxy keeps its address, port (`listen`) and keys.
-
-    2. Some process of the service has already loaded the HSM library (`has_module`).
-
-    3. Only the site's file (`zz-hsmctl-NAME.conf`) and files in the integration's folder (`path()`) change.
-
-    4. None of them is a file that is read only at the start, and no earlier attempt has changed such a file.
+    A reload keeps connections, but also the old environment, login and the library's list of keys.
     """
     integration = change.integration
     before = change.before

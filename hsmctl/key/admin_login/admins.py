@@ -158,11 +158,7 @@ class Admins(Service):
     ) -> tuple[Precondition, ...]:
         """Return a precondition that says why the admin's login would fail; empty if no reason is known.
 
-        No password is used. The precondition fails if the user does not exist, is locked, differs between HSMs or has
-        another role. For a user with MFA, it also fails if no key is given or the key file is unusable. A missing key
-        is marked `only_for_hsmctl`, because it would not stop the operator from making the change by hand.
-
-        An MFA key that differs from the last one that the journal recorded for the user gives an unknown result, with
+        No password is used. An MFA key that differs from the last one in the journal gives an unknown result, with
         which the plan may go on.
 
         Args:
