@@ -71,6 +71,7 @@ _ROLE_BY_TONE = {
     Tone.MUTED: TextRole.MUTED,
 }
 _CHIP_BY_TONE = {Tone.GOOD: TextRole.GOOD_CHIP, Tone.WARN: TextRole.WARN_CHIP, Tone.BAD: TextRole.LOUD}
+_OUTDATED_ROLES = {TextRole.GOOD: TextRole.MUTED, TextRole.GOOD_CHIP: TextRole.PRIMARY_CHIP}
 
 
 def role(mark: Mark) -> TextRole:
@@ -88,6 +89,16 @@ def sign(mark: Mark) -> Span:
 def chip(mark: Mark, word: str) -> Span:
     """Return a coloured label with a symbol and a word in capitals, as at the start of a banner."""
     return f" {mark.glyph} {word.upper()} ", _CHIP_BY_TONE.get(mark.tone, TextRole.PRIMARY_CHIP)
+
+
+def without_ticks(spans: Iterable[Span]) -> Spans:
+    """Return a line as it is drawn from an old reading: what had passed is dimmed, and not checked."""
+    return tuple(
+        (text.replace(Mark.REPORTED.glyph, Mark.UNPROVEN.glyph), _OUTDATED_ROLES[text_role])
+        if text_role in _OUTDATED_ROLES
+        else (text, text_role)
+        for text, text_role in spans
+    )
 
 
 def keycap(key: str, does: str) -> Spans:

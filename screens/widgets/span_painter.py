@@ -14,7 +14,10 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from hsmctl.screens.widgets.column import merge_spans
-from hsmctl.screens.widgets.glyph import FILLED, Span, TextRole
+from hsmctl.screens.widgets.glyph import FILLED, Span, TextRole, without_ticks
+
+OUTDATED = "-outdated"
+"""The CSS class of a widget whose reading is too old for a tick."""
 
 
 class SpanPainter:
@@ -45,6 +48,8 @@ class SpanPainter:
 
     def strip(self, spans: Iterable[Span], width: int, over: str = "") -> Strip:
         """Draw spans as a line of this width."""
+        if self._widget.has_class(OUTDATED):
+            spans = without_ticks(spans)
         segments = [Segment(text, self.style(role, over)) for text, role in merge_spans(spans)]
         return Strip(segments).adjust_cell_length(width, self.style(TextRole.PLAIN, over))
 
