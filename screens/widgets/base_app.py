@@ -62,6 +62,11 @@ class BaseApp(App[Result]):
             return self._exception.error
         return self._exception
 
+    @property
+    def _background_screens(self) -> list[Screen[object]]:
+        """Leave out an invisible cover, which would keep showing its old picture of the screen below it."""
+        return [screen for screen in super()._background_screens if not screen.has_class("-unseen")]
+
     def on_mount(self) -> None:
         """Show each notification once, however many windows are open."""
         self.screen_change_signal.subscribe(self, self._hide_covered_toasts)

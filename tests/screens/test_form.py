@@ -94,6 +94,18 @@ async def test_the_word_that_is_chosen_can_be_read_in_every_theme(tmp_path: Path
             assert abs(background.brightness - colour.brightness) > 0.4, theme
 
 
+@pytest.mark.usefixtures("every_frame")
+async def test_the_screen_behind_a_form_follows_a_resize() -> None:
+    async with _at_keys(World()) as stage:
+        screen = stage.app.screen
+        await stage.enter("import")
+        await stage.sees("key import")
+        await stage.pilot.resize_terminal(200, 55)
+        await stage.until(lambda: "Help" in stage.text.splitlines()[54], "the footer")
+        screen.list_panel.entitle("Laid out after the first frame")
+        await stage.sees("Laid out after the first frame")
+
+
 async def test_nothing_is_made_before_arming() -> None:
     async with opened() as stage:
         await stage.press("K")
