@@ -85,6 +85,10 @@ _NEXT_CLAUSE = re.compile(r"[,;] (?=(?:or|if|then|else)\b)")
 """Matches the start of a clause after a command, such as `, then` or `; or`."""
 _REMARK = re.compile(r", (?=\w)")
 """Matches the comma that begins a remark directly after a command."""
+_SHELL_OPENING = re.compile(r"\w+=\$\($")
+"""Matches the start of an assignment that takes the output of a command."""
+_SHELL_SYNTAX = re.compile(rf"{_SHELL_OPENING.pattern}|\)? (&&|\|| #|>)")
+"""Matches a text between or after commands that still belongs to their shell line."""
 
 
 class Blank(str):
@@ -325,9 +329,13 @@ def commands_in(text: str) -> list[Command]:
 
 
 def first_command(text: str) -> str:
-    """Return the first command in a text, with those that `&&` chains to it; empty if there is none."""
-    from_first = dropwhile(lambda part: not isinstance(part, Command | AwsCommand), parts_of(text))
-    return join_text("", takewhile(lambda part: isinstance(part, Command | AwsCommand) or part == " && ", from_first))
+    """Return the first command in a text, with the shell line that it is part of; empty if there is none."""
+    from_first = dropwhile(lambda part: not _is_shell(part, _SHELL_OPENING), parts_of(text))
+    return join_text("", takewhile(lambda part: _is_shell(part, _SHELL_SYNTAX), from_first))
+
+
+def _is_shell(part: str, syntax: re.Pattern[str]) -> bool:
+    return isinstance(part, Command | AwsCommand) or syntax.match(part) is not None
 
 
 def begins_with_aws(text: str) -> bool:

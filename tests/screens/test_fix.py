@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import subprocess
 
 import pytest
 from support.screens.stage import NEVER, opened, staged
@@ -103,6 +105,7 @@ ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
     [
         ("first ask, then run " + ALLOW + " && " + ALLOW + "; or wait", "", f"{ALLOW} && {ALLOW}"),
         ("it is locked: " + parsed("user unlock bob") + ", then wait", "user unlock bob", "hsmctl user unlock bob"),
+        ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}  # a caution"),
         (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
         (AwsHelp("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
         ("ask AWS Support", "", ""),
@@ -148,8 +151,9 @@ async def _check_fix(stage, advice, performed) -> None:
     await stage.until(lambda: performed or app.screen is not screen, advice)
     if isinstance(app.screen, TextWindow) and app.clipboard:
         assert app.clipboard in advice
+        await asyncio.to_thread(subprocess.run, ["sh", "-nc", app.clipboard], check=True)
         assert app.clipboard.count(" && ") == advice.count(" && ")
-        assert re.match("aws |hsmctl config ", app.clipboard)
+        assert re.match(r"(\w+=\$\()?aws |hsmctl config ", app.clipboard)
     elif isinstance(app.screen, TextWindow):
         assert not re.search(r"^:|\b(aws|hsmctl) (?!help)[a-z].* --", advice)
     if app.screen is not screen:
