@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.base.text_format import age, clock_time, list_names
 from hsmctl.screens.state.words.capitals import capital, sentence
+from hsmctl.screens.state.words.problem_count import needing_attention
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
@@ -60,21 +61,15 @@ class ProblemPanel(Panel):
         if not problems and self.table.has_focus:
             self.screen.set_focus(None)  # Textual would give the focus to another list, and so select its row
         self.display = bool(problems)
-        self.entitle(f"Problems ({len(problems)})")
+        counted = needing_attention(problems)
+        self.entitle(f"Problems ({len(counted)})" if counted else "In progress")
         self.note("! lists all" if len(problems) > 2 else "")
         show_problems(
             self.table, problems, problem_columns(self.table, problems, self._now, of_several=self._of_several)
         )
 
     def _explanation(self, problem: Problem, width: int) -> list[Spans]:
-        """Return the lines below the selected problem.
-
-        They have the part of its sentence that did not fit in the row, then its effect and caution, and last the line
-        of keys. If there is none of those texts, the problem's next step takes their place.
-
-        An effect or caution is added only if the text stays within `most_lines`, or would otherwise be empty. That
-        limit is 5 on a terminal with 36 lines or more (`-tall`), 3 if the table shows only one problem, and else 2.
-        """
+        """Return the lines below the selected problem. Its effect and caution are shown only as far as they fit."""
         if self.is_attached and self.screen.has_class("-tall"):
             most_lines = 5
         elif self.table.counts[0] == 1:
@@ -107,6 +102,10 @@ def whole_clauses(text: str, width: int, most_lines: int) -> str:
 
 def _short_title(problem: Problem) -> str:
     """Return the problem's few words, after the client, object or HSMs that it concerns unless they name that."""
+    from hsmctl.status.rules.problem import Cause  # the first frame imports no rules
+
+    if problem.cause is Cause.INTERRUPTED:  # it is about an id
+        return problem.summary
     subject = problem.client or problem.about or list_names(problem.hsms)
     if subject in problem.brief:
         return capital(problem.brief)
@@ -146,12 +145,7 @@ def show_problems(table: Table[Problem], problems: Sequence[Problem], columns: S
 
 
 def _is_successor(problem: Problem, earlier: Problem) -> bool:
-    """Return whether a new problem replaces an earlier one: by its repair, as its cause, or on the same HSMs.
-
-    If both have a repair and the new one's replaces an HSM, they must have the same repair title or the same HSMs.
-    Otherwise the earlier problem must be among the new one's `consequences`, or both must have the same topic and name
-    the same HSMs.
-    """
+    """Return whether a new problem replaces an earlier one: by its repair, as its cause, or on the same HSMs."""
     if problem.remedy.repair and earlier.remedy.repair and problem.remedy.repair.title:
         return problem.remedy.repair.title == earlier.remedy.repair.title or problem.hsms == earlier.hsms
     is_its_cause = any(part.identity == earlier.identity for part in problem.consequences)

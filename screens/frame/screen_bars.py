@@ -1,7 +1,6 @@
 """Fills the bars around a screen's body: the header, the tabs, running operations and the line of keys.
 
-The header has breadcrumbs on the left, and on the right the number of problems, whether changes are allowed, and the
-age of the data. `BaseScreen` calls `ScreenBars.update` every second and after new data.
+`BaseScreen` calls `ScreenBars.update` every second and after new data.
 """
 
 from __future__ import annotations
@@ -37,6 +36,8 @@ from hsmctl.screens.state.commands.command_list import (
 )
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.problem_count import needing_attention, problem_count
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 
@@ -46,6 +47,7 @@ if TYPE_CHECKING:
 
 _WIDE_HEADER_WIDTH = 100
 """Width from which region and account are shown."""
+_GAUGE_WIDTH = 8
 _ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
 """The end of every key line."""
 
@@ -159,27 +161,22 @@ def _breadcrumb_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
 
 
 def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
-    """Yield the right side of the header: problems, regions, operations, mode and the age of the data.
-
-    Regions appear only if several are open (`sessions.many`), with a warning while some have not been read. The mode is
-    WRITE for the minutes that changes remain allowed (`arming.minutes`), and otherwise read-only. `app.every` is the
-    interval of the automatic refresh, and 0 while that is paused.
-    """
+    """Yield the right side of the header: problems, hold, regions, operations, mode and the age of the data."""
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
-    if problem_count := _problem_summary(sessions):
-        yield Part(problem_count, ATTENTION)
+    running = _running_part(screen, roomy=roomy)
+    is_only_work = bool(sessions.problems) and not needing_attention(sessions.problems)
+    if not (running and is_only_work) and (summary := _problem_summary(sessions)):
+        yield Part(summary, ATTENTION)
+    if hold := _hold_text(screen, roomy=roomy):
+        yield Part(((f" {hold} ", TextRole.WARN_CHIP),), ATTENTION)
     if sessions.many and sessions.read < sessions.total:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
     elif sessions.many and roomy:
         yield Part(((f"{sessions.total} regions", TextRole.PLAIN),), FLEET)
-    runs = sum(len(member.running) for member in sessions.members)
-    if operations := runs + len(app.background_commands.titles):
-        count = str(operations)
-        if roomy:
-            count = pluralize(operations, "operation")
-        yield Part((sign(Mark.PENDING), (f" {count}", TextRole.PLAIN)), OPERATION)
+    if running:
+        yield running
     if minutes := session.arming.minutes:
         yield Part(((f" WRITE {minutes} min ", TextRole.WARN_CHIP),), DISARM)
     else:
@@ -197,17 +194,37 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((data_age, TextRole.MUTED),), REFRESH, is_optional=True)
 
 
+def _hold_text(screen: DataScreen, *, roomy: bool) -> str:
+    """Say whether the cluster on the screen is on hold; a screen of all clusters says how many are."""
+    fleet = screen.hsmctl_app.sessions.fleet
+    held_ids = fleet.holds.keys() & {cluster.cluster_id for cluster in fleet.clusters or ()}
+    if screen.cluster is None or screen.noun in (FLEET.name, ATTENTION.name):
+        return f"{len(held_ids)} ON HOLD" if held_ids else ""
+    if screen.cluster.cluster_id not in held_ids:
+        return ""
+    return "ON HOLD" if roomy else "HOLD"
+
+
+def _running_part(screen: DataScreen, *, roomy: bool) -> Part | None:
+    """Return the running change with its progress, or the number of operations if that is not all."""
+    app = screen.hsmctl_app
+    runs = [run for member in app.sessions.members for run in member.running]
+    count = len(runs) + len(app.background_commands.titles)
+    if not count:
+        return None
+    if count > 1 or not runs:
+        words = pluralize(count, "operation") if roomy else f"{count} running"
+        return Part((sign(Mark.PENDING), (f" {words}", TextRole.PLAIN)), OPERATION)
+    from hsmctl.screens.widgets.plot import gauge  # the first frame does not need it
+
+    finished, total = runs[0].progress
+    bar = (SPACE, *gauge(finished / max(1, total), _GAUGE_WIDTH, TextRole.ACCENT)) if roomy else ()
+    step = f" {min(finished + 1, total)}/{total}", TextRole.PLAIN
+    return Part((sign(Mark.PENDING), *bar, step), OPERATION, title=capital(runs[0].title))
+
+
 def _problem_summary(sessions: SessionGroup) -> Spans:
-    """Return the header's summary: the number of problems, or else what has not been checked yet.
-
-    Known problems always come first. Without any, and without AWS, the summary is about the comparison of tokens.
-    Otherwise "no problems" needs every cluster's status and a check of its keys since the UI opened (`fleet.complete`),
-    and also a check of the client hosts.
-
-    While keys remain unchecked, the first of these applies: "checking" while data is loading; the age of the oldest
-    passed check, if every unchecked cluster has passed one earlier (`oldest_pass`); the number of unchecked clusters,
-    if others were checked; or "keys not checked".
-    """
+    """Return the header's summary: the number of problems, or else what has not been checked yet."""
     if sessions.problems:
         return _overall_state(sessions, "no problems")
     if not sessions.uses_aws:
@@ -234,7 +251,7 @@ def _overall_state(sessions: SessionGroup, healthy_words: str) -> Spans:
     known_problems = sessions.known_problems
     mark = sign_of(everything, known_problems)
     if known_problems.problems:
-        return sign(mark), (f" {pluralize(len(known_problems.problems), 'problem')}", role(mark))
+        return sign(mark), (f" {problem_count(known_problems.problems)}", role(mark))
     if known_problems.is_old:
         return sign(mark), (" outdated", TextRole.MUTED)
     return sign(mark), (f" {healthy_words}", TextRole.PLAIN)

@@ -55,6 +55,8 @@ class TableColumn(NamedTuple, Generic[Item]):
     """Whether the table can be sorted by this column."""
     saved: Callable[[Item], Mapping[str, str]] | None = None
     """The names and values written to a saved file, if that is more than the text."""
+    shorten: Callable[[str, int], str] | None = None
+    """Shortens the last span of a cell to a width, if cutting off its end would lose too much."""
 
     @property
     def name(self) -> str:
@@ -68,6 +70,14 @@ class TableColumn(NamedTuple, Generic[Item]):
         if self.draw:
             return self.draw(item)
         return ((self.text(item), self.role),)
+
+    def cell(self, item: Item, width: int) -> Iterator[Span]:
+        """Draw the item's cell in exactly this width."""
+        spans = self.spans(item)
+        if self.shorten:
+            *lead, (text, role) = spans
+            spans = *lead, (self.shorten(text, width - sum(cell_len(part) for part, _ in lead)), role)
+        return fit_spans(spans, width, right=self.align_right)
 
     def head(self, line: int, height: int) -> str:
         """Return one line of a heading that is `height` lines high."""
@@ -199,12 +209,7 @@ class ColumnLayout(NamedTuple, Generic[Item]):
 
 
 def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: int) -> ColumnLayout[Item]:
-    """Lay out the columns in a line of this width. The first character is reserved for marks.
-
-    Each column gets at least its `width`, and those that grow share the rest, as far as a sample of the items needs it.
-    The gap is wide only if every column then still gets all that it wants. What is left goes to the column that
-    `fills`, except for one cell at the right edge.
-    """
+    """Lay out the columns in a line of this width. The first character is reserved for marks."""
     room = width - 1
     min_widths = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]

@@ -28,6 +28,7 @@ class TextRole(StrEnum):
     MUTED = "role--muted"
     LINE = "role--line"
     PLOT = "role--plot"
+    KEY_PLOT = "role--key-plot"
     ACCENT = "role--accent"
     """Text that can be typed, such as a command."""
     KEY = "role--key"

@@ -19,10 +19,14 @@ from textual.widget import Widget
 
 from hsmctl.base.text_format import shorten
 from hsmctl.screens.state.commands.command import UiCommand
+from hsmctl.screens.widgets.column import fit_spans
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 
 _MIN_NAME_WIDTH = 7
 """The width below which a name in the header is not shortened."""
+_MIN_TITLE_WIDTH = 12
+_USUAL_TITLE_WIDTH = 26
+"""So much of a title matters more than the optional parts on the right."""
 
 
 class Part(NamedTuple):
@@ -36,6 +40,8 @@ class Part(NamedTuple):
     command: UiCommand | None = None
     is_optional: bool = False
     """Whether it is left out before a name is shortened."""
+    title: str = ""
+    """On the right side: a text after the first span, shown as far as there is room."""
 
 
 class Header(Widget):
@@ -61,18 +67,14 @@ class Header(Widget):
         self._resized()
 
     def render(self) -> Content:
-        """Draw the line, with the left parts at the left edge and the right parts at the right edge.
-
-        As long as the line is too wide, room is made in this order: all optional parts on the left are left out, then
-        all on the right, and then the names on the left are shortened, beginning with the first. The last cell stays
-        free.
-
-        The result is kept in `_drawn`, so that `on_click` can find the part at a position.
-        """
+        """Draw the line. Optional parts go before names are shortened, and the last cell stays free."""
         left = list(self._left)
         right: list[Part] = []
         for part in self._right:
             right += [_gap(3)._replace(is_optional=part.is_optional), part]
+        title_width = min(_USUAL_TITLE_WIDTH, sum(len(part.title) for part in right))
+        if title_width and _width((*left, *right)) + title_width + 1 >= self.size.width:
+            right = [part for part in right if not part.is_optional]
         for side in (left, right):
             if _width((*left, *right)) >= self.size.width:
                 side[:] = [part for part in side if not part.is_optional]
@@ -82,6 +84,8 @@ class Header(Widget):
             if excess > 0 and part.command:
                 short_name = shorten(name, max(_MIN_NAME_WIDTH, len(name) - excess))
                 left[index] = part._replace(spans=((short_name, name_role), *part.spans[1:]))
+        spare = self.size.width - _width((*left, *right)) - 1
+        right = [_with_title(part, spare) for part in right]
         self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
         return content([[span for part in self._drawn for span in part.spans]])
 
@@ -91,6 +95,13 @@ class Header(Widget):
         clicked = next((part for part, end in zip(self._drawn, ends, strict=True) if event.x < end), None)
         if clicked and clicked.command:
             self.post_message(KeyLine.Chosen(clicked.command))
+
+
+def _with_title(part: Part, room: int) -> Part:
+    if not part.title or room < _MIN_TITLE_WIDTH:
+        return part
+    title, role = next(fit_spans(((f" {part.title}", TextRole.STRONG),), room))
+    return part._replace(spans=(part.spans[0], (title.rstrip(), role), *part.spans[1:]))
 
 
 def _gap(width: int) -> Part:

@@ -1,13 +1,11 @@
-"""Draws one-line bar charts of CloudWatch values, and gauges, with block characters.
-
-`values_by_column` spreads samples over the available columns, and `bar_line` draws those.
-"""
+"""Draws bar charts of CloudWatch values, and gauges, with block characters."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from math import ceil
+from typing import NamedTuple
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.screens.widgets.column import merge_spans
@@ -16,12 +14,20 @@ from hsmctl.screens.widgets.glyph import Span, Spans, TextRole
 _BLOCKS = "▁▂▃▄▅▆▇█"
 Bars = Sequence[float | None]
 """A value for each column; None where nothing was measured."""
-_MIN_SAMPLES = 3
+MIN_SAMPLES = 3
+STEPS_PER_LINE = len(_BLOCKS)
+
+
+class Bar(NamedTuple):
+    """A column of a plot, with its height in eighths of a line."""
+
+    steps: int
+    role: TextRole
 
 
 def is_worth_plotting(samples: Sequence[Sample]) -> bool:
     """Whether a plot would say more than the newest value does."""
-    return len({sample.at for sample in samples}) >= _MIN_SAMPLES and len({sample.value for sample in samples}) > 1
+    return len({sample.at for sample in samples}) >= MIN_SAMPLES and len({sample.value for sample in samples}) > 1
 
 
 def values_by_column(samples: Sequence[Sample], since: datetime, until: datetime, width: int) -> Bars:
@@ -49,20 +55,30 @@ def _scale(bars: Bars, *, alarm: bool) -> tuple[float, float]:
 
 
 def bar_line(bars: Bars, *, alarm: bool = False) -> Spans:
-    """Draw bars in a line; a dot stands for no value, never for 0. With `alarm`, every value above 0 is a problem."""
+    """Draw values in one line, on their own scale. With `alarm`, every value above 0 is a problem."""
     low, high = _scale(bars, alarm=alarm)
 
-    def cell(value: float | None) -> Span:
+    def bar(value: float | None) -> Bar | None:
         if value is None:
-            return "·", TextRole.LINE
-        block = _BLOCKS[round((value - low) / (high - low) * 7)]
+            return None
+        steps = 1 + round((value - low) / (high - low) * (STEPS_PER_LINE - 1))
         if not alarm:
-            return block, TextRole.PLOT
-        if value:
-            return block, TextRole.BAD
-        return block, TextRole.GOOD
+            return Bar(steps, TextRole.PLOT)
+        return Bar(steps, TextRole.BAD if value else TextRole.GOOD)
 
-    return tuple(merge_spans(map(cell, bars)))
+    return bar_lines([bar(value) for value in bars], 1)[0]
+
+
+def bar_lines(bars: Sequence[Bar | None], height: int) -> list[Spans]:
+    """Draw bars, the top line first. A dot stands for no value, never for 0."""
+
+    def cell(bar: Bar | None, line: int) -> Span:
+        if bar is None:
+            return " " if line else "·", TextRole.LINE
+        steps = min(STEPS_PER_LINE, bar.steps - line * STEPS_PER_LINE)
+        return _BLOCKS[steps - 1] if steps > 0 else " ", bar.role
+
+    return [tuple(merge_spans(cell(bar, line) for bar in bars)) for line in reversed(range(height))]
 
 
 def gauge(part: float, width: int, role: TextRole) -> Spans:

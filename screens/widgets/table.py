@@ -382,9 +382,7 @@ class TableView(ScrollView, Generic[Item]):
         strip = self._strips.get((row, at_cursor))
         if strip is None:
             item = self._shown[row]
-            cells = (
-                fit_spans(column.spans(item), width, right=column.align_right) for column, width in self._layout.columns
-            )
+            cells = (column.cell(item, width) for column, width in self._layout.columns)
             style_class = "table--cursor" if at_cursor else ""
             strip = self._strip(cells, style_class, self._lead(item))
             self._strips[row, at_cursor] = strip

@@ -211,7 +211,7 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
         await stage.enter("add")
         await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
-        await stage.sees_line("● 1 op")
+        await stage.sees_line("● ", "──────── 1/2", "WRITE")
         await stage.sees_line("● Add 1 HSM to", "step 1 of 2")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")

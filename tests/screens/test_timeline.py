@@ -16,6 +16,7 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
 from hsmctl.screens.state.content.events import event_mark, event_title, read_events
+from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions
@@ -32,6 +33,39 @@ def _world() -> World:
     ]
     world.audit.logs = {HSMS[0]: [logged(0, "CN_LOGIN", user="crypto_user")]}
     return world
+
+
+@pytest.mark.parametrize(
+    ("title", "width", "shown"),
+    [
+        ("Key payments-card-issuer-2027-primary generated", 30, "Key payment…-primary generated"),
+        ("Inbound security group rule removed", 30, "Inbound security … removed"),
+        ("Could not authorize security group ingress: denied", 30, "Could not authorize … ingress"),
+        ("Token key deleted (18 times in 24 h)", 17, "Token key deleted"),
+        ("Key payments-card-issuer-2027 deleted (failed)", 36, "Key payment…er-2027 deleted (failed)"),
+    ],
+)
+def test_a_shortened_title_keeps_its_verb(title, width, shown):
+    assert shorten_event(title, width) == shown
+
+
+@pytest.mark.parametrize("tab", ["1", "8"])
+async def test_a_narrow_list_says_what_happened_to_a_long_name(tab):
+    world = World()
+    world.audit.logs = {HSMS[0]: [logged(0, "CN_CREATE_USER", user="payments_settlement_batch_eu_01")]}
+    async with opened(world, size=(70, 24)) as stage:
+        await stage.press(tab)
+        await stage.sees_line("Crypto user", "…", " created")
+
+
+@pytest.mark.parametrize(
+    ("error", "mark"),
+    [("Client.InvalidPermission.Duplicate: it exists", None), ("Client.UnauthorizedOperation", Mark.BAD)],
+)
+def test_a_rule_that_existed_is_no_failure(error, mark):
+    call = convert_trail_event(event("AuthorizeSecurityGroupIngress", error=error), CLUSTER, EventSource.NETWORK)
+    (action,) = join_into_actions([call], (), NOW)
+    assert event_mark(action) is mark
 
 
 async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:

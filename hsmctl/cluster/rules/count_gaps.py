@@ -76,11 +76,17 @@ def count_gaps(minutes: Sequence[Minute]) -> CountGaps | None:
 
 
 def gap_series(samples: Samples, hsm_ids: Sequence[str]) -> Mapping[str, tuple[Sample, ...]]:
-    """Return by HSM id its gap in every minute for which all HSMs have a value, oldest first."""
-    minutes = [
-        (minute, gaps_to_highest(counts)) for minute, counts in common_minutes(counts_by_minute(samples, hsm_ids))
-    ]
-    return {hsm_id: tuple(Sample(minute, gaps[hsm_id]) for minute, gaps in minutes) for hsm_id in hsm_ids}
+    """Return by HSM id its gaps, oldest first. A minute needs a value of every HSM that had reported by then."""
+    counts = counts_by_minute(samples, hsm_ids)
+    first_minutes = {hsm_id: min(values) for hsm_id, values in counts.items() if values}
+    series: dict[str, list[Sample]] = {hsm_id: [] for hsm_id in hsm_ids}
+    for minute in sorted({minute for values in counts.values() for minute in values}):
+        member_ids = [hsm_id for hsm_id, first in first_minutes.items() if first <= minute]
+        has_peers = len(member_ids) >= min(2, len(hsm_ids))
+        if has_peers and all(minute in counts[hsm_id] for hsm_id in member_ids):
+            for hsm_id, gap in gaps_to_highest({name: counts[name][minute] for name in member_ids}).items():
+                series[hsm_id].append(Sample(minute, gap))
+    return {hsm_id: tuple(gaps) for hsm_id, gaps in series.items()}
 
 
 def select_recent(samples: Samples, now: datetime) -> Samples:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 import uuid
 from collections import deque
@@ -184,6 +185,8 @@ def _result_fields(call: AwsRequest, outcome: AwsResponse | AwsError) -> Record:
     """Return the fields of a record that describe the response or the error."""
     if isinstance(outcome, AwsError):
         return {"errorCode": outcome.code, "errorMessage": outcome.message, "responseElements": None}
+    if outcome.status == 400 and call.service == "ec2" and (code := re.search(rb"<Code>([\w.]+)<", outcome.body)):
+        return {"errorCode": f"Client.{code[1].decode()}", "errorMessage": "", "responseElements": None}
     if outcome.status >= 400:
         return {"errorCode": f"HTTP {outcome.status}", "errorMessage": "", "responseElements": None}
     if call.service not in ("cloudhsm", "kms"):

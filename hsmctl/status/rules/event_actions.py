@@ -60,6 +60,7 @@ def join_into_actions(
         operations: hsmctl's operations; the events that one of them caused are joined.
         since: The start of the period.
     """
+    events = [_without_harmless_failure(event) for event in events]
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
     reweighted_events = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
     joined = _with_labelled_keys(_with_follow_ups(reweighted_events))
@@ -75,6 +76,14 @@ def with_parts(event: TimelineEvent, parts: Iterable[TimelineEvent]) -> Timeline
     if any(part.weight is Importance.ALARM for part in all_parts):
         weight = Importance.ALARM
     return replace(event, parts=tuple(all_parts), weight=weight)
+
+
+def _without_harmless_failure(event: TimelineEvent) -> TimelineEvent:
+    """Accept that EC2 refuses a rule which exists, as when a request is repeated because its answer was late."""
+    error_code = event.failed.partition(":")[0]
+    if error_code.removeprefix("Client.") == "InvalidPermission.Duplicate":
+        return replace(event, failed="", title="security group rule already existed", weight=Importance.CHANGE)
+    return event
 
 
 def _routine_deletions(events: Sequence[TimelineEvent], since: datetime) -> list[TimelineEvent]:

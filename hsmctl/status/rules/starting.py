@@ -18,12 +18,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import BackupState, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import was_restored_within
 from hsmctl.cluster.rules.planned_change import FIRST_HSMS, PlannedChange
 from hsmctl.status.rules.facts import Facts
@@ -32,14 +33,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 
 _FIRST_BACKUP = timedelta(hours=1)
 """The time that a cluster's first backup gets to become ready."""
+_LONGEST_EXPOSURE = timedelta(minutes=10)
+"""How long a step may take while the cluster is open to takeover."""
 
 
 def hsms_without_metrics(problem: Problem, facts: Facts) -> frozenset[str]:
-    """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none.
-
-    A NO_METRIC problem always names its HSMs. A NOT_SEEN problem about a count may name none. The result is then the
-    active HSMs that lack this count, except the unhealthy ones.
-    """
+    """Return the HSMs for which CloudWatch has too few values, if that is what the problem says; else none."""
     if problem.cause is Cause.NO_METRIC:
         return frozenset(problem.hsms)
     is_count = problem.sync_finding is not None and problem.sync_finding.kind is EvidenceKind.COUNT
@@ -75,14 +74,43 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
             )
         elif facts.planned and _is_planned(problem, facts.planned, facts):
             says = f"{problem.brief} while {facts.planned.says}"
-            show = Fix(command=Command("operation show", facts.planned.operation.operation_id, cluster=None))
-            yield replace(problem, severity=StatusSeverity.PENDING, says=says, remedy=Remedy(suggestion=show))
+            yield _as_planned(problem, facts.planned, says)
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
         elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says="AWS is creating the first backup")
         else:
             yield problem
+
+
+def allow_time_to_activate(
+    problems: Iterable[Problem], planned: PlannedChange | None, now: datetime
+) -> Iterator[Problem]:
+    """Show an operator the state of a cluster that is about to be activated as pending.
+
+    The sentence still names the risk of a takeover, and monitors still report it.
+    """
+    for problem in problems:
+        is_unactivated = (
+            problem.topic is StatusTopic.STATE and problem.cluster and problem.cluster.state.awaits_activation
+        )
+        if is_unactivated and planned and will_activate(planned):
+            is_overdue = now - (planned.operation.updated_at or now) > _LONGEST_EXPOSURE
+            yield (
+                problem if is_overdue else _as_planned(problem, planned, f"{problem.says.rstrip('.')}; {planned.says}")
+            )
+        else:
+            yield problem
+
+
+def will_activate(planned: PlannedChange) -> bool:
+    """Return whether the activation is among the steps that are left, as it is not before an offline CA has signed."""
+    return any(step.action == ClusterAction.ACTIVATE for step in planned.steps_left)
+
+
+def _as_planned(problem: Problem, planned: PlannedChange, says: str) -> Problem:
+    show = Fix(command=Command("operation show", planned.operation.operation_id, cluster=None))
+    return replace(problem, severity=StatusSeverity.PENDING, says=says, remedy=Remedy(suggestion=show))
 
 
 def _is_planned(problem: Problem, planned: PlannedChange, facts: Facts) -> bool:

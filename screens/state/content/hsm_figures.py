@@ -7,17 +7,20 @@ from the last sync check, whichever is newer; the sessions come from the status.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from typing import NamedTuple
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_of, problems_of_hsm
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.token.rules.hsm_limits import limits
 
 
@@ -40,25 +43,48 @@ class HsmFigures(NamedTuple):
         return rank(self.mark) < rank(Mark.PENDING)
 
 
-def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
-    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list.
+class LastHour(NamedTuple):
+    """The counts that the status and the sync check have already read."""
 
-    An HSM that is not active shows its state at AWS. An active one shows its worst problem, or else the clients that
-    cannot reach it, or else `unknown` if it could not be checked. It counts as behind in keys only if it also has a
-    problem.
-    """
-    status = fleet.statuses.get(cluster.cluster_id)
+    keys: Samples
+    sessions: Samples
+    read_at: datetime
+
+
+def last_hour(cluster: Cluster, fleet: FleetState) -> LastHour | None:
+    """Return the counts for plots; None until the status was read."""
+    facts = fleet.facts(cluster)
+    if facts is None:
+        return None
+    evidence = _newest_evidence(cluster, fleet)
+    keys = evidence.series.get(KEY_METRIC, {}) if evidence else {}
+    sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
+    return LastHour(keys, sessions, facts.at)
+
+
+def _newest_evidence(cluster: Cluster, fleet: FleetState) -> ClusterEvidence | None:
     report = fleet.check(cluster).coverage
-    facts = status.facts if status else None
+    facts = fleet.facts(cluster)
     checked_at = fleet.check(cluster).at
-    # Both sources have a `coverage` report with the counts. Take the status's unless the check is newer.
     if facts and isinstance(facts.coverage, Ok) and not (report and checked_at and checked_at > facts.at):
         report = facts.coverage.value
-    # CloudWatch's values by metric, then by HSM id.
-    counts = report.evidence.counts if report else {}
+    return report.evidence if report else None
+
+
+def _present_sessions(hour: LastHour | None) -> dict[str, int]:
+    if hour is None:
+        return {}
+    newest = {hsm_id: samples[-1] for hsm_id, samples in hour.sessions.items() if samples}
+    return {hsm_id: int(sample.value) for hsm_id, sample in newest.items() if hour.read_at - sample.at <= SETTLED}
+
+
+def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFigures]]:
+    """Return the figures of the HSMs by AZ, those with problems first. An AZ without HSMs has an empty list."""
+    evidence = _newest_evidence(cluster, fleet)
+    counts = evidence.counts if evidence else {}
     key_counts = counts.get(KEY_METRIC, {})
     free_user_slots = counts.get(USER_METRIC, {})
-    sessions = facts.sessions.value if facts and isinstance(facts.sessions, Ok) else {}
+    sessions = _present_sessions(last_hour(cluster, fleet))
     marks = hsm_marks(cluster, fleet)
     problems = problems_of(cluster, fleet)
 
@@ -81,8 +107,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
         users = None
         if hsm_id in free_user_slots:
             users = limits(cluster.hsm_type).users - free_user_slots[hsm_id]
-        session_count = int(sessions[hsm_id][-1].value) if sessions.get(hsm_id) else None
-        return HsmFigures(hsm_id, mark, state, key_counts.get(hsm_id), users, session_count, keys_behind > 0)
+        return HsmFigures(hsm_id, mark, state, key_counts.get(hsm_id), users, sessions.get(hsm_id), keys_behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
     hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))

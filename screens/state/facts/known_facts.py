@@ -28,6 +28,7 @@ from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.starting import allow_time_to_activate
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
 NewerFacts = Mapping[str, Any]
@@ -137,22 +138,25 @@ class KnownFacts:
             checks=checks,
             finished_repairs=dict(self.repairs.finished),
             opened_at=fleet.opened_at or now,
-            problems={cluster_id: self._shown_problems(status, fleet, now) for cluster_id, status in statuses.items()},
+            problems={
+                cluster_id: self._shown_problems(status, fleet, now, running_ids)
+                for cluster_id, status in statuses.items()
+            },
             statuses={
                 cluster_id: status for cluster_id, status in statuses.items() if cluster_id in self._status_facts
             },
         )
 
-    def _shown_problems(self, status: ClusterStatus, fleet: FleetState, now: datetime) -> tuple[Problem, ...]:
-        """Return the cluster's problems, with repair steps that this UI started shown as running.
-
-        A step counts as running until its effect has been read from AWS: `fleet.unread_runs` are the changes that still
-        run, or ended after the clusters were listed. `fleet.step_checks` has the clusters whose running repair step is
-        a check.
-        """
+    def _shown_problems(
+        self, status: ClusterStatus, fleet: FleetState, now: datetime, running_ids: frozenset[str]
+    ) -> tuple[Problem, ...]:
+        """Return the cluster's problems. A step of a repair counts as running until its effect has been read."""
         cluster_id = status.cluster.cluster_id
         plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
-        problems = map(self.repairs.with_remaining_steps, status.problems)
+        planned = status.facts.planned if status.facts else None
+        if planned and planned.operation.operation_id in running_ids:
+            plans.append(planned.operation.plan)
+        problems = map(self.repairs.with_remaining_steps, allow_time_to_activate(status.problems, planned, now))
         return adjust_for_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
     def _cluster_status(

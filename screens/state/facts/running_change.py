@@ -23,7 +23,7 @@ from hsmctl.change.rules.event import (
 )
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
-from hsmctl.screens.state.facts.step_counter import position_text
+from hsmctl.screens.state.facts.step_counter import position_text, step_count
 
 MAX_MESSAGES = 200
 """Largest number of log lines kept for each operation."""
@@ -76,6 +76,11 @@ class RunningChange:
     def position(self) -> str:
         """Return which step is running, and of how many."""
         return position_text(self.plan, max(self.done, self.number - 1))
+
+    @property
+    def progress(self) -> tuple[int, int]:
+        """The finished and the total steps, as the user counts them."""
+        return step_count(self.plan, max(self.done, self.number - 1))
 
     def time_spent(self, number: int, now: datetime) -> timedelta | None:
         """Return the time that step `number` took, or has taken so far; None if it did not run here.

@@ -34,11 +34,13 @@ from hsmctl.screens.state.verdicts.signs import (
     deciding_problem,
     sign_of,
 )
-from hsmctl.screens.state.words.capitals import sentence
+from hsmctl.screens.state.words.capitals import capital, sentence
+from hsmctl.screens.state.words.problem_count import needing_attention, problem_count
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.status.rules.certificate_findings import unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.starting import will_activate
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
 
 _CRITICAL_WORD_BY_SCREEN = {"sync": "not in sync", "net": "blocked"}
@@ -71,9 +73,11 @@ def cluster_verdict(cluster: Cluster, fleet: FleetState) -> VerdictText:
     mark = cluster_mark(cluster, fleet)
     if fleet.error is LAB_STOPPED:
         return STOPPED
-    if risk := takeover_warning(cluster):
+    facts = fleet.facts(cluster)
+    is_being_activated = facts and facts.planned and will_activate(facts.planned) and mark is Mark.PENDING
+    if (risk := takeover_warning(cluster)) and not is_being_activated:
         return VerdictText(Mark.BAD, "unsafe", f"{risk}. Press I to activate it.")
-    if cluster.state.awaits_activation:
+    if cluster.state.awaits_activation and not is_being_activated:
         return VerdictText(mark, "not ready", "The cluster cannot hold keys yet. Press I to finish it.")
     if fleet.error or (fleet.status_error and not problems):
         says = f"AWS could not be read, so this may be outdated: {fleet.unread_because}"
@@ -137,11 +141,12 @@ def problem_word(worst: Problem) -> str:
 
 def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
     """Return the banner's sentence, which counts the problems; the list below it has the details."""
+    problems = needing_attention(problems) or problems
     if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
         verb = "is" if len(problems) == 1 else "are"
         return f"{pluralize(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     names = list(dict.fromkeys(map(_problem_phrase, problems)))
-    return f"{pluralize(len(problems), 'problem')}: {', '.join(names[:4])}"
+    return f"{capital(problem_count(problems))}: {', '.join(names[:4])}"
 
 
 def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:

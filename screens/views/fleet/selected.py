@@ -11,7 +11,7 @@ from datetime import datetime
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.screens.state.content.hsm_figures import figures_by_zone
+from hsmctl.screens.state.content.hsm_figures import figures_by_zone, last_hour
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.views.overview.panels import (
     NOT_READ,
@@ -67,7 +67,7 @@ class SelectedCluster:
             row.display = True
         status = fleet.statuses.get(cluster.cluster_id)
         known_problems = fleet.known_problems(cluster)
-        self._zones.show(figures_by_zone(cluster, fleet), room)
+        self._zones.show(figures_by_zone(cluster, fleet), last_hour(cluster, fleet), room)
         clients = client_rows(status, known_problems)
         self._clients.show(clients, client_columns(clients))
         if status is None and fleet.status_error:

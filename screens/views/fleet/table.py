@@ -27,6 +27,8 @@ from hsmctl.screens.state.verdicts.signs import (
     tab_subject,
     topic_subject,
 )
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.problem_count import needing_attention, problem_count
 from hsmctl.screens.state.words.short_names import cluster_name, region_word, state_word
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import result_age, result_cell, token_status
@@ -213,8 +215,9 @@ def _problem_summary(problems: Sequence[Problem], total: str) -> str:
     """
     unread_regions = [problem.location for problem in problems if problem.is_unread_region]
     other_problems = [problem for problem in problems if not problem.is_unread_region]
-    says = pluralize(len(other_problems), "problem")
-    if affected := len({problem.cluster.cluster_id for problem in other_problems if problem.cluster}):
+    says = capital(problem_count(other_problems))
+    counted = needing_attention(other_problems) or other_problems
+    if affected := len({problem.cluster.cluster_id for problem in counted if problem.cluster}):
         says += f" in {affected} of {total}"
     if not unread_regions:
         return says

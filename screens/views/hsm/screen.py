@@ -20,7 +20,6 @@ from textual.geometry import Size
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.audit_logs import SMALL_LOG, AuditLogs, LogRequest
 from hsmctl.cluster.rules.audit_log import ROUTINE, SUCCESS, AuditEntry
 from hsmctl.cluster.rules.log_search import FAILURES
@@ -39,6 +38,7 @@ from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_o
 from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict, problem_word
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.problem_count import problem_count
 from hsmctl.screens.state.words.short_names import state_word
 from hsmctl.screens.views.hsm.details import client_lines, health_lines, hsm_description, hsm_findings, peer_lines
 from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow, event_details, parse_time
@@ -322,7 +322,7 @@ class HsmScreen(ClusterBaseScreen):
         problems = problems_of_hsm(cluster, hsm.hsm_id, self.fleet)
         blocked_paths = [path for path in problems_of(cluster, self.fleet) if hsm.hsm_id in path.path.cut_off_hsms]
         if problems:
-            verdict = problems[0].mark, problem_word(problems[0]), f"{pluralize(len(problems), 'problem')} on this HSM"
+            verdict = problems[0].mark, problem_word(problems[0]), f"{capital(problem_count(problems))} on this HSM"
         elif blocked_paths:
             clients = ", ".join(path.client for path in blocked_paths)
             verdict = blocked_paths[0].mark, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."

@@ -40,7 +40,7 @@ from hsmctl.screens.state.commands.command_list import (
     REPAIRS,
     REPLACE,
 )
-from hsmctl.screens.state.content.hsm_figures import figures_by_zone
+from hsmctl.screens.state.content.hsm_figures import figures_by_zone, last_hour
 from hsmctl.screens.state.facts.mark_rank import is_problem
 from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED
 from hsmctl.screens.state.session.context_session import ContextSession
@@ -183,6 +183,7 @@ class OverviewScreen(ClusterBaseScreen):
         """Choose between tiles and lines, and how much of a finished repair is shown."""
         self._show_finished_repair()
         self._show_zones()
+        self._explain_key_count()
 
     def show(self) -> None:
         """Show the current data."""
@@ -192,8 +193,6 @@ class OverviewScreen(ClusterBaseScreen):
         self.verdict.draw(cache(self._verdict))  # it shows no age, so the same lines serve until there is new data
         self._problems_panel.show(self.cluster_problems())
         self._show_finished_repair()
-        # On a tall screen, the class "-calm" makes the style sheet show the plot of sessions.
-        self._sessions.set_class(not (self._problems_panel.display or self._repair_panel.display), "-calm")
         if self.table.current and self.focused is None:
             self.set_focus(self._selection_widget or self.table)
         self._show_zones()
@@ -210,7 +209,6 @@ class OverviewScreen(ClusterBaseScreen):
             self._backups.draw(lambda room: backup_lines(status, self.known_problems, now(), room))
         self._capacity.draw(lambda room: capacity_lines(cluster, status, room.width, roomy=self._has_room_for_counts))
         self._explain_key_count()
-        self._show_sessions()
         self._events.draw(self._event_lines)
 
     @work(group="events", exclusive=True)
@@ -367,7 +365,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._repair.draw(partial(finished_repair_lines, repair))
 
     def _show_zones(self) -> None:
-        """Draw the zone cards in the height that the other panels leave."""
+        """Draw the zone cards in the height that the other panels leave, and all sessions if the cards plot none."""
         size = self.app.size
         tall = size.height >= 36
         other_panels_height = 22 if tall else 14
@@ -377,7 +375,11 @@ class OverviewScreen(ClusterBaseScreen):
         elif self.finished_repair:
             other_panels_height += 8 if tall else 4
         room = Size(size.width, max(4, size.height - other_panels_height))
-        self._zones.show(figures_by_zone(self.cluster, self.fleet), room)
+        self._zones.show(figures_by_zone(self.cluster, self.fleet), last_hour(self.cluster, self.fleet), room)
+        shows_total = tall and not (self._zones.has_plots or self._problems_panel.display or self._repair_panel.display)
+        self._sessions.set_class(shows_total, "-calm")
+        if shows_total:
+            self._show_sessions()
 
     def _verdict(self, room: Size) -> list[Spans]:
         """Return the banner, followed by a line with a symbol for each area of the cluster's health.

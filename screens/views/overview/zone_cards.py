@@ -1,13 +1,12 @@
 """The Overview tab's row of cards, one for each Availability Zone, in which an HSM can be selected.
 
-Depending on the room, a card shows each HSM as a *tile* (a widget of three lines), as one line, or only as a status
-symbol, called a *sign*. `ZoneCards.show` takes the `HsmFigures` (state and counts) of each zone and chooses the form.
-Selections and clicks reach the screen as messages.
+Depending on the room, a card shows each HSM as a *tile* (a widget of three lines or more), as one line, or only as a
+status symbol, called a *sign*. High tiles and wide lines also plot the keys and sessions of the last hour.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from math import ceil
 from typing import ClassVar, NamedTuple
 
@@ -19,8 +18,9 @@ from textual.message import Message
 
 from hsmctl.base.marks import Tone
 from hsmctl.base.text_format import pluralize
-from hsmctl.screens.state.content.hsm_figures import HsmFigures
+from hsmctl.screens.state.content.hsm_figures import HsmFigures, LastHour
 from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.views.overview.count_plots import CountPlots
 from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
@@ -31,6 +31,30 @@ _MIN_TILE_SIZE = Size(34, 4)
 _MIN_LINE_WIDTH = 24
 """Least width of an HSM's line."""
 _SIGN_WIDTH = 2
+_PLOT_TILE_HEIGHT = 4
+"""The lines of text in a tile with plots. Without further lines, the plots stand beside the counts."""
+_PLOT_ASPECT = 14
+"""The columns that a tile needs for each line of a plot."""
+_MIN_PLOT_LINE_WIDTH = 52
+_NAME_WIDTH = len(" ? hsm-abcdefghijk ")
+_INDENT = ("   ", TextRole.PLAIN)
+
+
+class HsmPlots:
+    """The plots of one reading. Each is drawn once, because a moving selection redraws the cards."""
+
+    def __init__(self, hour: LastHour) -> None:
+        self.keys = CountPlots(hour.keys, hour.read_at)
+        self.sessions = CountPlots(hour.sessions, hour.read_at)
+        self._drawn: dict[tuple[HsmFigures, Size], tuple[list[Spans], list[Spans]]] = {}
+
+    def lines(self, hsm: HsmFigures, size: Size) -> tuple[list[Spans], list[Spans]]:
+        """Return the plots of keys and of sessions. A gap has a colour only if the HSM has a problem."""
+        if (hsm, size) not in self._drawn:
+            gap_role = role(hsm.mark) if hsm.is_troubled else TextRole.KEY_PLOT
+            keys = self.keys.gap_lines(hsm.hsm_id, size.width, size.height, gap_role)
+            self._drawn[hsm, size] = keys, self.sessions.load_lines(hsm.hsm_id, size.width, size.height)
+        return self._drawn[hsm, size]
 
 
 class HsmClicked(Message):
@@ -48,14 +72,14 @@ class HsmTile(Detail):
     ALLOW_SELECT = False
 
     def __init__(self) -> None:
-        self._shown_hsm: tuple[HsmFigures, bool] | None = None
+        self._shown_hsm: tuple[HsmFigures, HsmPlots | None, bool] | None = None
         super().__init__()
 
-    def show_hsm(self, hsm: HsmFigures, *, selected: bool) -> None:
+    def show_hsm(self, hsm: HsmFigures, plots: HsmPlots | None, *, selected: bool) -> None:
         """Draw an HSM, with a tinted background if it has a problem."""
-        if self._shown_hsm == (hsm, selected):
+        if self._shown_hsm == (hsm, plots, selected):
             return
-        self._shown_hsm = hsm, selected
+        self._shown_hsm = hsm, plots, selected
         if not hsm.is_troubled:
             tint = ""
         elif hsm.mark.tone is Tone.BAD:
@@ -64,7 +88,7 @@ class HsmTile(Detail):
             tint = "-warn"
         if " ".join(self.classes) != tint:
             self.set_classes(tint)
-        self.draw(lambda room: _tile_lines(hsm, room.width - 1, selected=selected))
+        self.draw(lambda room: _tile_lines(hsm, plots, room - (1, 0), selected=selected))
 
     def on_click(self, event: events.Click) -> None:
         """Post `HsmClicked` for this HSM."""
@@ -87,11 +111,13 @@ class HsmLines(Detail):
     def __init__(self) -> None:
         super().__init__(classes="lines")
         self._hsms: Sequence[HsmFigures] = ()
+        self._plots: HsmPlots | None = None
         self._selected = ""
 
-    def show_hsms(self, hsms: Sequence[HsmFigures], selected: str) -> None:
+    def show_hsms(self, hsms: Sequence[HsmFigures], plots: HsmPlots | None, selected: str) -> None:
         """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
         self._hsms = hsms
+        self._plots = plots
         self._selected = selected
         self.draw(self._hsm_lines)
 
@@ -99,7 +125,7 @@ class HsmLines(Detail):
     def columns(self) -> list[list[str]]:
         """The HSM ids in each column of the current layout, for moving with the arrow keys."""
         column_by_hsm: dict[str, int] = {}
-        for row in _lay_out_cells(self._hsms, self.size, ""):
+        for row in _lay_out_cells(self._hsms, self._plots, self.size, ""):
             for column, cell in enumerate(row):
                 column_by_hsm.setdefault(cell.hsm_id, column)
         return [
@@ -110,7 +136,7 @@ class HsmLines(Detail):
     def on_click(self, event: events.Click) -> None:
         """Post `HsmClicked` for the HSM under the pointer."""
         end = 0
-        for row in _lay_out_cells(self._hsms, self.size, self._selected)[event.y : event.y + 1]:
+        for row in _lay_out_cells(self._hsms, self._plots, self.size, self._selected)[event.y : event.y + 1]:
             for cell in row:
                 end += sum(len(text) for text, _ in cell.spans)
                 if event.x < end:
@@ -122,7 +148,7 @@ class HsmLines(Detail):
             return [((" No HSM", TextRole.MUTED),)]
         return [
             tuple(span for cell in row for span in cell.spans)
-            for row in _lay_out_cells(self._hsms, room, self._selected)
+            for row in _lay_out_cells(self._hsms, self._plots, room, self._selected)
         ]
 
 
@@ -148,8 +174,13 @@ class ZoneCards(Area, can_focus=True):
         self._zones: Mapping[str, Sequence[HsmFigures]] = {}
         self._room: Size | None = None
         self._shape: tuple[object, ...] = ()
-        self._tiles_per_row = self._card_height = 0
-        """The tiles in a row, 0 for lines; the lines inside a card."""
+        self._hour: LastHour | None = None
+        self._plots: HsmPlots | None = None
+        """None unless there is room for plots, and something to plot."""
+        self._tiles_per_row = 0
+        """0 if the HSMs are lines."""
+        self._tile_height = 0
+        self._card_height = 0
         self._selected = ""
         self._shows_selection = False
 
@@ -162,6 +193,11 @@ class ZoneCards(Area, can_focus=True):
     def selected(self) -> str:
         """The id of the selected HSM; empty if it is gone. No other one takes its place."""
         return next((hsm.hsm_id for hsm in self.hsms if hsm.hsm_id == self._selected), "")
+
+    @property
+    def has_plots(self) -> bool:
+        """Whether the cards draw the last hour."""
+        return self._plots is not None
 
     def allow_focus(self) -> bool:
         """Allow the focus only if there is an HSM to select."""
@@ -181,15 +217,13 @@ class ZoneCards(Area, can_focus=True):
         else:
             self._update_cards()
 
-    def show(self, zones: Mapping[str, Sequence[HsmFigures]], room: Size) -> None:
-        """Show the HSMs of each zone within `room`: as tiles if they fit, else as lines or signs.
-
-        All cards have the same width and height, and the zone with the most HSMs decides the form. As many tiles stand
-        in a row as the width allows; if their rows are still too high, no card has tiles. The widgets are rebuilt only
-        if the zones, the form or the number of tiles have changed.
-        """
-        if (zones, room) == (self._zones, self._room):
+    def show(self, zones: Mapping[str, Sequence[HsmFigures]], hour: LastHour | None, room: Size) -> None:
+        """Show the HSMs within `room`. All cards have one size, so the zone with the most HSMs decides the form."""
+        if (zones, hour, room) == (self._zones, self._hour, self._room):
             return
+        if hour != self._hour:
+            self._plots = None
+        self._hour = hour
         self._room = room
         # The width for tiles: a card's share of the row, less 4 columns for its border and margins.
         width = room.width // max(1, len(zones)) - 4
@@ -199,14 +233,10 @@ class ZoneCards(Area, can_focus=True):
             count for count in tile_counts if ceil(most_hsms / count) * _MIN_TILE_SIZE.height < room.height
         )
         tiles_per_row = min(max(fitting_counts, default=0), most_hsms)
-        # Lines get one column more than tiles, and the height inside the card's border.
-        card_size = Size(width + 1, room.height - 2)
-        # Selecting an HSM that is only a sign adds its line, and must not change the height.
-        height = max(
-            (len(_lay_out_cells(hsms, card_size, hsms[-1].hsm_id)) for hsms in zones.values() if hsms), default=1
-        )
         if tiles_per_row:
-            height = ceil(most_hsms / tiles_per_row) * _MIN_TILE_SIZE.height - 1
+            height = self._fit_tiles(ceil(most_hsms / tiles_per_row), Size(width // tiles_per_row, room.height - 2))
+        else:
+            height = self._fit_lines(zones.values(), Size(width + 1, room.height - 2))
         self._zones = zones
         self._tiles_per_row = tiles_per_row
         self._card_height = height
@@ -214,15 +244,38 @@ class ZoneCards(Area, can_focus=True):
             self.styles.height = height + 2
         else:
             self.styles.height = 0
-        # Tiles are widgets, so their number is part of the shape; lines are only drawn.
+        # Tiles are widgets, so their height and number are part of the shape; lines are only drawn.
         shape: tuple[object, ...] = (tiles_per_row, *self._zones)
         if tiles_per_row:
-            shape += tuple(map(len, zones.values()))
+            shape += (self._tile_height, *map(len, zones.values()))
         if shape != self._shape:
             self._shape = shape
             self.call_later(self._rebuild)
         else:
             self._update_cards()
+
+    def _fit_tiles(self, rows: int, room: Size) -> int:
+        """Choose the height of the tiles in a column of this size, and return the height of them all."""
+        spare_lines = (room.height + 1) // rows - 1 - _PLOT_TILE_HEIGHT
+        self._prepare_plots(has_room=spare_lines >= 0)
+        self._tile_height = _MIN_TILE_SIZE.height - 1
+        if self._plots:
+            self._tile_height = _PLOT_TILE_HEIGHT + 2 * min(spare_lines // 2, room.width // _PLOT_ASPECT)
+        return rows * (self._tile_height + 1) - 1
+
+    def _fit_lines(self, zones: Collection[Sequence[HsmFigures]], room: Size) -> int:
+        """Return the height of the lines. Selecting a sign adds its line, and must not change the height."""
+        most_lines = max((len(hsms) + sum(hsm.is_troubled for hsm in hsms) for hsms in zones), default=0)
+        self._prepare_plots(has_room=room.width >= _MIN_PLOT_LINE_WIDTH and most_lines <= room.height)
+        return max((len(_lay_out_cells(hsms, self._plots, room, hsms[-1].hsm_id)) for hsms in zones if hsms), default=1)
+
+    def _prepare_plots(self, *, has_room: bool) -> None:
+        if not has_room:
+            self._plots = None
+        elif self._hour and self._plots is None:
+            plots = HsmPlots(self._hour)
+            if plots.keys.has_history or plots.sessions.has_history:
+                self._plots = plots
 
     def action_move(self, right: int, down: int) -> None:
         """Select the HSM beside, above or below the selected one."""
@@ -244,6 +297,7 @@ class ZoneCards(Area, can_focus=True):
             if self._tiles_per_row and hsms:
                 tiles = Area(*(HsmTile() for _ in hsms), classes="tiles")
                 tiles.styles.grid_size_columns = self._tiles_per_row
+                tiles.styles.grid_rows = str(self._tile_height)
                 yield Panel(zone, tiles)
             else:
                 yield Panel(zone, HsmLines())
@@ -263,24 +317,24 @@ class ZoneCards(Area, can_focus=True):
         self._update_cards()
 
     def _update_cards(self) -> None:
-        """Redraw the HSMs in the existing cards, and highlight the card of the selected one.
-
-        A card of lines also gets a note. If it has room for a line per HSM, the note "keys" labels the bare numbers at
-        the right. Otherwise the note is the number of HSMs.
-        """
+        """Redraw the HSMs in the existing cards. A card's note says what its bare numbers and plots are."""
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
             panel.set_class(any(hsm.hsm_id == selected for hsm in hsms), "-focused")
             for tile, hsm in zip(panel.query(HsmTile), hsms, strict=False):
-                tile.show_hsm(hsm, selected=hsm.hsm_id == selected)
+                tile.show_hsm(hsm, self._plots, selected=hsm.hsm_id == selected)
             for lines in panel.query_children(HsmLines):
-                lines.show_hsms(hsms, selected)
-                if not hsms:
-                    panel.note("")
-                elif len(hsms) <= self._card_height:
-                    panel.note("keys")
-                else:
-                    panel.note(pluralize(len(hsms), "HSM"))
+                lines.show_hsms(hsms, self._plots, selected)
+            panel.note(self._note(len(hsms)))
+
+    def _note(self, hsm_count: int) -> str:
+        if not hsm_count:
+            return ""
+        if self._tiles_per_row:
+            return "last hour, one scale" if self._plots else ""
+        if self._plots:
+            return "keys and sessions, last hour"
+        return "keys" if hsm_count <= self._card_height else pluralize(hsm_count, "HSM")
 
 
 def _count_text(number: float | None, noun: str = "") -> str:
@@ -299,12 +353,7 @@ def _name_spans(hsm: HsmFigures, name_role: TextRole, *, selected: bool) -> Span
 
 
 def _state_span(hsm: HsmFigures) -> Span:
-    """Return an HSM's state, which is its problem in a few words if it has one, in a fitting colour.
-
-    An HSM `is_troubled` if something is or may be wrong with it, and then gets the colour of its status symbol, `mark`.
-    Otherwise only "active" is shown as good. Any other state is a warning if the symbol is a good one, dimmed if the
-    symbol says "not checked", and accented while a change is in progress.
-    """
+    """Return an HSM's state or problem. Only "active" is shown as good."""
     if hsm.is_troubled:
         state_role = role(hsm.mark)
     elif hsm.state == "active":
@@ -318,30 +367,51 @@ def _state_span(hsm: HsmFigures) -> Span:
     return capital(hsm.state), state_role
 
 
-def _tile_lines(hsm: HsmFigures, width: int, *, selected: bool) -> list[Spans]:
-    """Return a tile's three lines: the HSM's id, its state and sessions, and its keys and users.
+def _tile_lines(hsm: HsmFigures, plots: HsmPlots | None, room: Size, *, selected: bool) -> list[Spans]:
+    name = _name_spans(hsm, TextRole.STRONG, selected=selected)
+    state = _INDENT, _state_span(hsm)
+    keys = _INDENT, (_count_text(hsm.keys, "key"), TextRole.BAD if hsm.behind else TextRole.PLAIN)
+    session_count = _count_text(hsm.sessions, "session")
+    users = _count_text(hsm.users, "user")
 
-    The key count is shown as bad if the HSM is `behind`: it has a problem, and fewer keys than another HSM.
-    """
-    keys = (f"   {_count_text(hsm.keys, 'key')}", TextRole.BAD if hsm.behind else TextRole.PLAIN)
-    sessions = ((_count_text(hsm.sessions, "session"), TextRole.MUTED),)
-    users = ((_count_text(hsm.users, "user"), TextRole.MUTED),)
-    state = ("   ", TextRole.PLAIN), _state_span(hsm)
+    def with_note(left: Spans, note: str) -> Spans:
+        return align_left_and_right(left, ((note, TextRole.MUTED),), room.width)
+
+    if plots is None:
+        return [name, with_note(state, session_count), with_note(keys, users)]
+    sessions = _INDENT, (session_count, TextRole.PLAIN)
+    plot_height = (room.height - _PLOT_TILE_HEIGHT) // 2
+    if plot_height < 1:
+        key_plot, session_plot = plots.lines(hsm, Size(room.width - len("   2,048 sessions "), 1))
+        return [
+            name,
+            with_note(state, users),
+            align_left_and_right(keys, key_plot[0], room.width),
+            align_left_and_right(sessions, session_plot[0], room.width),
+        ]
+    key_plot, session_plot = plots.lines(hsm, Size(room.width - len(_INDENT[0]), plot_height))
     return [
-        _name_spans(hsm, TextRole.STRONG, selected=selected),
-        align_left_and_right(state, sessions, width),
-        align_left_and_right((keys,), users, width),
+        name,
+        with_note(state, users),
+        with_note(keys, _scale_text(plots.keys.low, plots.keys.high)),
+        *((_INDENT, *line) for line in key_plot),
+        with_note(sessions, _scale_text(0, plots.sessions.high)),
+        *((_INDENT, *line) for line in session_plot),
     ]
 
 
-def _lay_out_cells(hsms: Sequence[HsmFigures], room: Size, selected: str) -> list[list[_Cell]]:
+def _scale_text(low: int, high: int) -> str:
+    return f"{low:,} to {high:,}" if low < high else ""
+
+
+def _lay_out_cells(hsms: Sequence[HsmFigures], plots: HsmPlots | None, room: Size, selected: str) -> list[list[_Cell]]:
     """Arrange a zone's HSMs in rows of cells: a line for each HSM, in several columns if necessary.
 
     If that does not fit, each HSM is only a sign, followed by lines for the selected HSM and those with problems.
     """
     height = max(1, room.height)
     for column_count in range(1, max(1, room.width // _MIN_LINE_WIDTH) + 1):
-        cells = [cell for hsm in hsms for cell in _line_cells(hsm, room.width // column_count, selected)]
+        cells = [cell for hsm in hsms for cell in _line_cells(hsm, plots, room.width // column_count, selected)]
         rows = ceil(len(cells) / column_count)
         if rows <= height:
             return [cells[row::rows] for row in range(rows)]
@@ -350,9 +420,8 @@ def _lay_out_cells(hsms: Sequence[HsmFigures], room: Size, selected: str) -> lis
     sign_rows = [signs[start : start + per_line] for start in range(0, len(signs), per_line)]
     hsms_with_lines = [hsm for hsm in hsms if hsm.hsm_id == selected]
     hsms_with_lines += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
-    return [*sign_rows, *([cell] for hsm in hsms_with_lines for cell in _line_cells(hsm, room.width, selected))][
-        :height
-    ]
+    line_rows = [[cell] for hsm in hsms_with_lines for cell in _line_cells(hsm, plots, room.width, selected)]
+    return [*sign_rows, *line_rows][:height]
 
 
 def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
@@ -361,19 +430,24 @@ def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
     return _Cell(hsm.hsm_id, (SPACE, sign(hsm.mark)))
 
 
-def _line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
-    """Return an HSM's line, with its symbol, id and key count, as one cell; a second line is a second cell.
-
-    A state other than "active" goes beside the id if there is room. If there is none, a problem goes on a second line,
-    and any other state is left out.
-    """
+def _line_cells(hsm: HsmFigures, plots: HsmPlots | None, width: int, selected: str) -> list[_Cell]:
+    """Return an HSM's line as one cell. A problem that does not fit is a second cell; another state is left out."""
     problem_role = role(hsm.mark) if hsm.is_troubled else None
     name = _name_spans(hsm, problem_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
-    keys = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
+    counts: Spans = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
+    if plots and (hsm.state == "active" or hsm.is_troubled):
+        counts = _plotted_counts(hsm, plots, width - _NAME_WIDTH, problem_role or TextRole.MUTED)
     with_state = (*name, SPACE, SPACE, _state_span(hsm))
-    if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *keys)) <= width:
-        return [_Cell(hsm.hsm_id, align_left_and_right(with_state, keys, width))]
-    cells = [_Cell(hsm.hsm_id, align_left_and_right(name, keys, width))]
+    if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *counts)) <= width:
+        return [_Cell(hsm.hsm_id, align_left_and_right(with_state, counts, width))]
+    cells = [_Cell(hsm.hsm_id, align_left_and_right(name, counts, width))]
     if hsm.is_troubled:
-        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((("   ", TextRole.PLAIN), _state_span(hsm)), width))))
+        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((_INDENT, _state_span(hsm)), width))))
     return cells
+
+
+def _plotted_counts(hsm: HsmFigures, plots: HsmPlots, width: int, key_role: TextRole) -> Spans:
+    keys = f" {_count_text(hsm.keys).rjust(len(_count_text(plots.keys.high)))}  "
+    sessions = f" {_count_text(hsm.sessions).rjust(len(_count_text(plots.sessions.high)))}"
+    key_plot, session_plot = plots.lines(hsm, Size((width - len(keys) - len(sessions)) // 2, 1))
+    return *key_plot[0], (keys, key_role), *session_plot[0], (sessions, TextRole.MUTED)

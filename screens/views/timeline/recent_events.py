@@ -18,6 +18,7 @@ from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
 from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.status.rules.event_groups import EventGroup
@@ -60,13 +61,7 @@ def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents
 
 
 def group_recent_events(timeline: Timeline) -> RecentEvents:
-    """Group repeated audit log events, such as key generation, so that they do not crowd out the others.
-
-    Successful events about keys are grouped by their opcode (`what`), and other audit log events by title and user. An
-    event from any other source stays alone, because its position in the timeline is its key. Logins, logouts and events
-    about session keys (`Importance.SESSION`) are dropped. The group with the newest event comes first, and the members
-    of a group are oldest first.
-    """
+    """Group repeated audit log events, such as key generation, so that they do not crowd out the others."""
     events_by_group: dict[Hashable, list[TimelineEvent]] = {}
     for position, event in enumerate(timeline.happenings):
         group_key: Hashable = position
@@ -84,11 +79,7 @@ def group_recent_events(timeline: Timeline) -> RecentEvents:
 
 
 def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Spans]:
-    """Show the sources that could not be read, then one line for each group that fits into `room`.
-
-    A line has the time and title of the group's newest event on the left, and its caller and source on the right. The
-    "8" in the warning is the key that opens the Events tab.
-    """
+    """Show the sources that could not be read, then one line for each group that fits into `room`."""
     if isinstance(events, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
@@ -103,11 +94,12 @@ def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Span
         what = _group_text(group, names_resource=room.width >= _MIN_WIDTH_FOR_RESOURCE).replace(
             events.cluster_id, "this cluster"
         )
-        left = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), (f" {what}", TextRole.PLAIN)
         right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
         if who := event.who.rpartition("/")[2]:
             right = (*fit_spans(((who, TextRole.PLAIN),), _CALLER_WIDTH), SPACE, *right)
-        yield align_left_and_right(left, right, room.width)
+        lead = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), SPACE
+        what = shorten_event(what, room.width - sum(len(text) for text, _ in (*lead, SPACE, *right)))
+        yield align_left_and_right((*lead, (what, TextRole.PLAIN)), right, room.width)
 
 
 def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
@@ -117,14 +109,7 @@ def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
 
 
 def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> str:
-    """Return the title of a group with its count, or that of a single event with its resource.
-
-    A group of successful key events concerns several keys, so it is titled by its opcode in words (`group.kind`), such
-    as "Key generated".
-
-    `event.on` lists the resources that an event concerns. One is named if it is the only one besides the cluster that
-    the title lacks, and if there is room (`names_resource`) or the event is an API call on an HSM, such as DeleteHsm.
-    """
+    """Return the title of a group with its count, or that of a single event with its resource."""
     event = group.members[-1]
     title = event_title(event)
     if len(group.members) > 1:

@@ -34,6 +34,7 @@ from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OP
 from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
+from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -189,7 +190,7 @@ def _where_cell(row: TimelineRow) -> Spans:
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(heading=("TIME",), text=_time_text, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
-    TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, width=20, fills=True),
+    TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, shorten=shorten_event, width=20, fills=True),
     TableColumn(heading=("WHO",), text=_caller_text, width=12),
     TableColumn(
         heading=("WHERE",),

@@ -19,6 +19,17 @@ def events(aws: EmulatedAws, key: str, value: str, **more: object) -> list[Any]:
     return found
 
 
+def test_a_refusal_of_ec2_is_recorded_with_its_code(tmp_path: Path) -> None:
+    with EmulatedAws(tmp_path, whole=True) as aws:
+        ec2 = aws.client("ec2")
+        group_id = ec2.create_security_group(GroupName="apps", Description="apps")["GroupId"]
+        rule = {"GroupId": group_id, "IpProtocol": "tcp", "FromPort": 2223, "ToPort": 2225, "CidrIp": "10.0.0.1/32"}
+        ec2.authorize_security_group_ingress(**rule)
+        refusal(ec2, "authorize_security_group_ingress", **rule)
+        newest = events(aws, "EventName", "AuthorizeSecurityGroupIngress")[0]
+        assert json.loads(newest["CloudTrailEvent"])["errorCode"] == "Client.InvalidPermission.Duplicate"
+
+
 def test_changes_are_recorded_with_caller_and_parameters_and_so_are_reads(tmp_path: Path) -> None:
     with EmulatedAws(tmp_path, whole=True) as aws:
         hsms = aws.client()
