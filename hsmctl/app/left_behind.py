@@ -16,7 +16,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.aws.cluster import Backup, ClusterState
 from hsmctl.base.clock import Clock
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
@@ -208,7 +208,7 @@ class _Leftovers:
         verb: str,
         *arguments: str,
         cluster: str | None = None,
-        options: Mapping[str, str] | None = None,
+        options: Mapping[str, OptionValue] | None = None,
         region: str = "",
     ) -> Command:
         """Return a suggested command that names the operation's context and region."""
@@ -219,7 +219,7 @@ class _Leftovers:
 
     @property
     def _reason(self) -> str:
-        """The reason to give to the options of a suggested command that need one."""
+        """The reason for an option that cannot cost a key. A key that is left behind may have come into use."""
         return f"left by operation {self.operation.operation_id}"
 
     def _cluster(self, record: StepRecord) -> LeftBehind:
@@ -264,23 +264,21 @@ class _Leftovers:
         return deletion
 
     def _replaced_hsm(self, deletion: StepRecord, new_id: str) -> LeftBehind:
-        """Return the old HSM of an unfinished replacement.
-
-        The old HSM is the one to remove, not the new one, because it may have been replaced for a fault. If the
-        operator had overridden the check for equal key counts (`SafetyCheck.COUNTS`), the command does so too, with the
-        same reason (`waived`).
-        """
+        """Return the old HSM of an unfinished replacement, rather than the new one: it may have a fault."""
         cluster = self.operation.found["cluster_id"]
         old_id = HsmDeletion.of(deletion.step.inputs).hsm
         waivers = {}
         for check in deletion.step.preconditions:
             if check.key == SafetyCheck.COUNTS and check.waived:
-                waivers["--allow-unequal"] = check.waived
+                waivers["--allow-unequal"] = Blank("REASON")
+        remove = self._command("hsm remove", old_id, cluster=cluster, options=waivers)
+        if self.operation.plan.steps[-1].action == ClusterAction.FINISH_REPAIR:
+            remove = self._command("hsm replace", old_id, cluster=cluster, options={"--repair": True})
         return LeftBehind(
             kind="hsm",
             says=f"HSM {old_id} of {cluster}, beside its replacement {new_id}",
             cost=hsm_cost(self.price),
-            remove=self._command("hsm remove", old_id, cluster=cluster, options=waivers),
+            remove=remove,
         )
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
@@ -300,7 +298,7 @@ class _Leftovers:
     def _kms_key(self, record: StepRecord) -> LeftBehind:
         cost = "billed by the month"
         if name := record.found.get("kms_key_id"):
-            remove = self._command("kms key delete", name, options={"--now": self._reason})
+            remove = self._command("kms key delete", name, options={"--now": Blank("REASON")})
             return LeftBehind(kind="kms-key", says=f"KMS key {name}", cost=cost, remove=remove)
         return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 
@@ -340,7 +338,7 @@ class _Leftovers:
             what: The words before the key's name in the description.
             cluster: The id of the cluster that has the key; None or empty if it is on the stand-alone `token`.
         """
-        options = {"--on": "" if cluster else token, "--now": self._reason}
+        options = {"--on": "" if cluster else token, "--now": Blank("REASON")}
         remove = self._command("key delete", *map(uri_of, objects), cluster=cluster, options=options)
         return LeftBehind(kind="key", says=f"{what} {objects[0]} on {cluster or token}", remove=remove)
 

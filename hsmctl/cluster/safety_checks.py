@@ -16,7 +16,7 @@ from functools import partial
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
-from hsmctl.aws.metrics import Samples
+from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, NotFound
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -33,6 +33,7 @@ from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import FRESH, latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import Removal, removal_of
 from hsmctl.connection import Service
+from hsmctl.state.rules.observation import NEVER
 
 T = TypeVar("T")
 
@@ -44,6 +45,7 @@ KEY_COUNT_METRIC = "HsmKeysTokenOccupied"
 UNHEALTHY = "HsmUnhealthy"
 
 _NEW_COUNTS_WITHIN = timedelta(minutes=10)
+_MOST_DAYS = 4
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_KEYS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
@@ -61,15 +63,7 @@ class SafetyChecks(Service):
     """The safety checks of one region."""
 
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
-        """Run the checks for deleting HSMs.
-
-        Every removal is checked for HSMs that are still joining or leaving, for a KMS key store, and for the HSMs and
-        zones that remain. On an activated cluster (`has_keys`), the key counts are compared too.
-
-        If no ACTIVE HSM remains of such a cluster, it also needs a recent backup and the CA's certificate, to be
-        restored later. That is not asked if AWS failed to create all of its HSMs, because they hold no keys
-        (`has_keys_on_hsms`).
-        """
+        """Run the checks for deleting HSMs. If no ACTIVE HSM remains, the cluster's keys must be restorable."""
         checks = list(_ALWAYS)
         if safety_checks.has_keys(cluster):
             checks += _WITH_KEYS
@@ -132,6 +126,20 @@ class SafetyChecks(Service):
             return recent
         earlier = self.use(AwsMetrics).samples_of_day(cluster.cluster_id, hsm_ids, metric, own_samples[-1].at)
         return {**recent, **{counted_id: values for counted_id, values in earlier.items() if values}}
+
+    def counts_after_last_change(self, cluster: Cluster, hsm_id: str, metric: str, since: datetime) -> Samples:
+        """Return the values of all HSMs on the first days on which one changed, from that HSM's last change on."""
+        metrics = self.use(AwsMetrics)
+        hsm_ids = [hsm.hsm_id for hsm in cluster.hsms]
+        days_by_hsm = metrics.days_of_change(cluster.cluster_id, hsm_ids, metric, since)
+        first_day = max(days_by_hsm[hsm_id], default=NEVER)
+        later_days = sorted({day for days in days_by_hsm.values() for day in days if day >= first_day})
+        samples: dict[str, list[Sample]] = {}
+        for day in later_days[:_MOST_DAYS]:
+            for counted_id, values in metrics.samples_of_day(cluster.cluster_id, hsm_ids, metric, day).items():
+                known = samples.setdefault(counted_id, [])
+                known += [sample for sample in values if not known or sample.at > known[-1].at]
+        return samples
 
     def is_last_count_merged(self, cluster: Cluster, hsm_id: str, metric: str, counts: Samples) -> bool:
         """Return whether the HSM's last count is so old that CloudWatch no longer tells the changes around it apart."""

@@ -160,6 +160,8 @@ class RemovalCheck(Service):
             free_users=free_users,
             are_counts_merged=are_counts_merged,
         )
+        if guard.may_have_stale_counts and not is_preview:
+            guard = self._with_earlier_counts(guard)
         if guard.is_silent and free_users and (guard.has_surplus or not is_preview):
             note = guard.last_counts().observation(hsm.hsm_id, situation.now)
             remember(self.connection.history, cluster.cluster_id, Memory(), [note])
@@ -174,6 +176,16 @@ class RemovalCheck(Service):
         elif faulty.hsm_id not in failed_ids:
             raise unhealthy.error
         return failed_ids
+
+    def _with_earlier_counts(self, guard: RepairGuard) -> RepairGuard:
+        situation = guard.faulty.situation
+        hsm_id = guard.faulty.hsm.hsm_id
+        since = situation.in_sync_at(hsm_id)
+        read = partial(self.use(SafetyChecks).counts_after_last_change, situation.cluster, hsm_id, since=since)
+        try:
+            return replace(guard, earlier_keys=read(KEY_METRIC), earlier_free_users=read(USER_METRIC))
+        except HsmctlError as error:
+            return replace(guard, risks=replace(guard.risks, failure=guard.risks.failure or str(error)))
 
     def _recheck_repair(self, planned: Precondition, cluster: Cluster) -> Precondition:
         """Repeat the check of a faulty HSM. If it rests on counts, they must be newer than its start."""
@@ -253,16 +265,8 @@ class _LastCopySearch:
     def run(self) -> tuple[RemovalRisks, CoverageReport]:
         """Search until nothing is at risk, or waiting cannot help.
 
-        Each round runs a sync check and takes the uneven keys and users from it. One that is seen on an HSM that
-        remains is safe from then on; the others are at risk. A key that first appears after the first round is ignored
-        for `PAUSES` (3) rounds, because a busy cluster is always copying some key.
-
-        The HSMs are read one by one at most once: as soon as a problem is not just a new key that is being copied, or
-        after `PAUSES` pauses. The problems are then loaded again, now with the HSMs that hold each key. A problem that
-        only this reading reveals is ignored in that round.
-
-        The search pauses and repeats only while AWS may still be copying every key at risk. It ends at the shortest
-        wait that `allowed_pauses` grants any of them, or when a check could not see all keys.
+        What was once seen on an HSM that remains is safe from then on. Reading the HSMs one by one is slow, so it is
+        done at most once, and not at first for keys that are only being copied.
         """
         began = self._service.clock.now()
         first_round_by_key: dict[str, int] = {}  # by key reference, after how many pauses

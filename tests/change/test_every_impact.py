@@ -6,6 +6,7 @@ What a command does is taken from the requests that it sends, not from the decla
 import re
 
 import pytest
+from support.advice.destructive import NOT_PASTED, PASTED_LATE, is_advised
 from support.changes.failing_reads import Requests
 from support.changes.meanwhile import connect, happen
 from support.changes.scenes import HOLD, SCENES, RealTokens, run
@@ -102,6 +103,10 @@ def test_every_action_declares_its_impact(tmp_path):
     assert [action for action, impact in unchecked.items() if impact & AFFECTS_OTHERS] == []
 
 
+def test_every_verb_on_the_lists_of_destructive_advice_is_advised():
+    assert [verb for verb in (*PASTED_LATE, *NOT_PASTED) if not is_advised(verb)] == []
+
+
 def test_a_script_that_deletes_a_user_lists_the_keys_no_more_often_than_its_dry_run(tmp_path):
     def count_listings(world, line):
         requests = Requests()
@@ -126,6 +131,9 @@ def test_a_command_has_the_guards_of_what_it_does(scene, tmp_path):
             playbook = playbook_of(connection, operation.plan.noun)
             for step in operation.plan.steps:
                 assert_declared(step, playbook)
+                destroys = step.effect is Effect.DESTROY or Impact.DELETES in playbook.impact(step)
+                if destroys and is_advised(scene.line):
+                    assert scene.line.startswith((*PASTED_LATE, *NOT_PASTED)), step.says
     writes = [request.name for request in requests.answered if request.is_write]
     deletes = scene.line.startswith(LET_BACKUPS_EXPIRE) or any(re.search(DELETIONS, name) for name in writes)
     if deletes and not is_excepted(scene, NEED_NO_HOLD):

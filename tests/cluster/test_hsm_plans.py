@@ -534,4 +534,4 @@ def test_a_replacement_waits_for_a_new_hsm_that_lacks_the_key_too_and_never_offe
     assert len(outside.plane.held[CLUSTER].hsms) == 4
     (operation,) = connection.operations.all()
     (extra,) = left_behind(operation, None, "")
-    assert extra.remove.startswith(f"hsmctl hsm remove {HSMS[1]} --allow-unequal 'it lacks a key' --cluster {CLUSTER}")
+    assert extra.remove.startswith(f"hsmctl hsm remove {HSMS[1]} --allow-unequal REASON --cluster {CLUSTER}")

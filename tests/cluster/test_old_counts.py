@@ -38,3 +38,26 @@ def test_only_a_longer_period_with_different_values_hides_a_change(days, lowest,
 def test_a_query_that_fails_inside_an_answer_is_an_error(status):
     with pytest.raises(Unreachable):
         metrics_with(lambda _: 5, status).samples_of_day(CLUSTER, HSMS, METRIC, NOW)
+
+
+@pytest.mark.parametrize(
+    ("lowest", "highest", "changed"),
+    [
+        ([5, 5, 5], [5, 5, 5], []),
+        ([5, 4, 5], [5, 5, 5], [1]),
+        ([5, 4, 4], [5, 5, 4], [1]),
+        ([5, 5, 6], [5, 5, 6], [2]),
+        ([4, 5, 5], [5, 5, 5], [0]),
+    ],
+    ids=["steady", "back again", "fall", "between two days", "first day"],
+)
+def test_the_days_on_which_a_count_changed(lowest, highest, changed):
+    days = [NOW - timedelta(days=age) for age in (3, 2, 1)]
+
+    def get_metric_data(**asked):
+        query = asked["MetricDataQueries"][0]
+        values = {"Minimum": lowest, "Maximum": highest}[query["MetricStat"]["Stat"]]
+        return {"MetricDataResults": [{"Id": query["Id"], "Timestamps": days, "Values": values}]}
+
+    metrics = AwsMetrics(with_clients(lambda *_: SimpleNamespace(get_metric_data=get_metric_data)))
+    assert metrics.days_of_change(CLUSTER, HSMS, METRIC, days[0])[HSMS[0]] == [days[index] for index in changed]

@@ -1,6 +1,7 @@
 """No printed command destroys a last copy that appears between printing and pasting.
 
-`support/suggested_commands.py` also fails every test in which a command gets a ready reason for losing a last copy.
+`support/suggested_commands.py` also fails every test in which a command gets a ready reason that can cost a key.
+`support/advice/destructive.py` says why the other destructive verbs are not pasted.
 """
 
 import re
@@ -8,6 +9,7 @@ from contextlib import contextmanager
 from itertools import product
 
 import pytest
+from support.advice.destructive import PASTED_LATE
 from support.model import changes
 from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, lacks_key, with_fault
 from support.model.timeline import MINUTE
@@ -15,7 +17,7 @@ from support.model.timeline import MINUTE
 pytestmark = pytest.mark.extended
 
 DELETION = re.compile(
-    r"hsmctl ((?:hsm remove|hsm replace|cluster scale|operation resume)"
+    rf"hsmctl ((?:{'|'.join(PASTED_LATE)})"
     r"(?: (?:hsm-\w+|cluster-\w+|orders|\w{26}))*(?: --[\w-]+(?: '[^']*'| \w[\w-]*)?)*)"
 )
 CHECKS = ("sync check orders", "sync check orders --via each-hsm", "status orders", "status orders --all")
@@ -83,3 +85,17 @@ def test_without_a_last_copy_the_same_advice_deletes_the_hsm(stage):
         for line in lines:
             scene.change(line)
         assert list(scene.cluster.former_hsms) == [scene.faulty], lines
+
+
+def test_a_repair_that_is_abandoned_before_its_deletion_advises_its_repetition():
+    def kill_once_joined(*_):
+        scene.cloud.mishaps.dies = int(len(scene.cluster.hsms) == 4)
+
+    with with_fault(lacks_key, "key store") as scene:
+        scene.cloud.after_record = kill_once_joined
+        scene.change(scene.repair_line)
+        scene.cloud.after_record = lambda *_: None
+        (operation,) = changes.open_operations(scene)
+        (line,) = DELETION.findall(scene.run(f"operation abandon {operation['operation_id']} --reason x").out)
+        ran = scene.change(re.sub(r" --context \w+", "", line))
+        assert list(scene.cluster.former_hsms) == [scene.faulty], line + ran.err

@@ -37,7 +37,7 @@ def unfinished(world, *words):
 
 def remove_as_printed(run, left):
     for command in dict.fromkeys(each["remove"] for each in left if each["remove"]):
-        words = shlex.split(command.partition(" --context ")[0])[1:]
+        words = shlex.split(command.partition(" --context ")[0].replace("--now REASON", "--now unused"))[1:]
         asked = run(*words)
         ran = run(*words, "--confirm", asked.err.split("--confirm ")[-1].split()[0]) if asked.code else asked
         assert ran.code == 0, ran.err

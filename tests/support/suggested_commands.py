@@ -29,6 +29,15 @@ _PRINTED = re.compile(rf"(?:: |  |\(|\"|run |then |or |&& )(?=hsmctl ({'|'.join(
 _PRINTS_DOCUMENTS = {"help", "--help", "-h", "--help-all", "completion", "metrics", "config"}
 _FINDS_ITS_CLUSTER = ("doctor", "status", "posture", "backup", "kms", "integration", "key copy", "token list")
 """Verbs that need no cluster, although they take one."""
+_CAN_COST_A_KEY = (
+    "allow_last_copy",
+    "allow_last_unwrapper",
+    "allow_no_backup",
+    "allow_old_backup",
+    "allow_recent_use",
+    "allow_unequal",
+    "now",
+)
 _CONTEXT_OPTIONS = ("lab", "context", "profile", "endpoint_url")
 
 made = []
@@ -177,8 +186,8 @@ def _syntax_fault(command):
                 parameter.type.convert(value, parameter, line.context)
     except click.ClickException as error:
         return error.format_message()
-    if line.values.get("allow_last_copy", "REASON") != "REASON" and not command.repeats:
-        return "only the operator gives a reason for losing a last copy"
+    if any(line.values.get(name, "REASON") != "REASON" for name in _CAN_COST_A_KEY) and not command.repeats:
+        return "only the operator gives a reason for an override that can cost a key"
     if any(re.fullmatch(r"\$?'.*'", word) and len(word) > 2 for word in command.words):
         return "a word was quoted before it was given to Command"
     names = {command.cluster}

@@ -348,17 +348,137 @@ def test_merged_counts_that_were_steady_allow_the_repair(incident):
     incident.assert_repaired(incident.repair())
 
 
-def degrade_with_a_sole_key(incident):
-    incident.leave_sole_copy("kek-2")
+def test_merged_counts_hide_no_key_of_kms_on_a_failed_hsm_that_answers(beside_kms):
+    beside_kms.sleep(HOUR - beside_kms.cloud.timeline.now % HOUR + 10 * MINUTE)
+    beside_kms.leave_sole_copy(KMS_KEY)
+    beside_kms.sleep(5 * MINUTE)
+    beside_kms.die()
+    beside_kms.cluster.hsms[beside_kms.faulty].is_dead = False
+    beside_kms.sleep(70 * DAY)
+    beside_kms.assert_stopped(beside_kms.repair(), "CloudWatch has merged", bought=1)
+
+
+def fall_silent(incident):
     incident.degrade()
     incident.cluster.hsms[incident.faulty].is_cut_off = True
     incident.sleep(6 * MINUTE)
 
 
+def degrade_with_a_sole_key(incident):
+    incident.leave_sole_copy("kek-2")
+    fall_silent(incident)
+
+
+def degrade_with_a_new_key(incident):
+    incident.cluster.create_key(incident.faulty, "cu_ops")
+    fall_silent(incident)
+
+
+def copy_a_key_late(incident, seconds):
+    label = incident.cluster.create_key(incident.faulty, "cu_ops")
+    incident.sleep(seconds)
+    incident.cluster.repair(label)
+    incident.sleep(HOUR)
+
+
+def degrade_after_a_late_copy(incident):
+    copy_a_key_late(incident, MINUTE)
+    degrade_with_a_sole_key(incident)
+
+
 def create_key_on_the_others(incident):
     label = incident.cluster.create_key(incident.others[0], "cu_ops")
-    incident.cluster.repair(label)
-    incident.cluster.lose(label, [incident.faulty])
+    for hsm_id in incident.cluster.hsms.keys() - {incident.faulty}:
+        incident.cluster.hsms[hsm_id].keys[label] = incident.cluster.hsms[incident.others[0]].keys[label]
+        incident.cluster.record(hsm_id)
+
+
+@pytest.mark.parametrize(("lasted", "age"), [(0, 10 * MINUTE), (0, 3 * DAY), (2 * DAY, 70 * DAY)])
+@pytest.mark.parametrize("fail", [degrade_with_a_sole_key, degrade_with_a_new_key, degrade_after_a_late_copy])
+def test_new_keys_hide_no_surplus_that_nobody_saw(incident, fail, lasted, age):
+    incident.run("sync check orders")
+    fail(incident)
+    incident.sleep(lasted)
+    create_key_on_the_others(incident)
+    incident.sleep(age)
+    incident.run("sync check orders")
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_new_keys_hide_no_surplus_of_a_degraded_hsm_whose_counts_end_later(incident):
+    degrade_with_a_new_key(incident)
+    create_key_on_the_others(incident)
+    incident.sleep(2 * HOUR)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_new_keys_hide_no_surplus_of_an_unhealthy_hsm_that_still_counts(incident):
+    incident.cluster.create_key(incident.faulty, "cu_ops")
+    incident.cluster.hsms[incident.faulty].is_unhealthy = True
+    incident.cluster.hsms[incident.faulty].is_cut_off = True
+    incident.sleep(6 * MINUTE)
+    create_key_on_the_others(incident)
+    incident.sleep(2 * HOUR)
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_new_user_hides_no_surplus_that_nobody_saw(incident):
+    incident.leave_sole_copy("cu_batch")
+    fall_silent(incident)
+    for hsm_id in incident.others:
+        incident.cluster.hsms[hsm_id].users["cu_new"] = CRYPTO_USER
+        incident.cluster.record(hsm_id)
+    incident.sleep(2 * HOUR)
+    incident.assert_stopped(incident.repair(), "counted more users", bought=1)
+
+
+def test_a_degraded_hsm_stays_if_its_earlier_counts_cannot_be_read(incident):
+    fall_silent(incident)
+    incident.cloud.obstacles.add("old metrics denied")
+    incident.assert_stopped(incident.repair(), "GetMetricData", bought=1)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "is_checked", "fail"),
+    [(MINUTE, False, fall_silent), (HOUR, True, fall_silent), (HOUR, False, Incident.die)],
+)
+def test_a_key_that_was_copied_late_is_no_surplus(incident, seconds, is_checked, fail):
+    copy_a_key_late(incident, seconds)
+    if is_checked:
+        incident.run("sync check orders")
+    fail(incident)
+    create_key_on_the_others(incident)
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_busy_cluster_shows_no_surplus_of_a_degraded_hsm():
+    with incident_with("kmsuser", changes_an_hour=600) as incident:
+        fall_silent(incident)
+        incident.assert_repaired(incident.repair())
+
+
+def test_a_surplus_that_was_seen_outlasts_the_merging_of_its_counts(incident):
+    incident.sleep(HOUR - incident.cloud.timeline.now % HOUR + 10 * MINUTE)
+    degrade_with_a_sole_key(incident)
+    incident.repair("--dry-run")
+    create_key_on_the_others(incident)
+    incident.sleep(70 * DAY)
+    incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_surplus_is_forgotten_once_a_check_has_passed(incident):
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.repair("--dry-run")
+    incident.cluster.set_dead(incident.faulty, is_dead=False)
+    incident.cluster.repair("kek-2")
+    incident.sleep(HOUR)
+    incident.run("sync check orders")
+    incident.die()
+    assert "--repair" in incident.advice()[0]
+    incident.assert_repaired(incident.repair())
 
 
 def test_a_new_key_hides_no_surplus_of_a_failed_hsm_that_still_counts(incident):
@@ -456,6 +576,51 @@ def test_a_degraded_hsm_beside_an_older_one_of_its_az_gets_a_new_one(incident):
     incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1a")
     incident.sleep(2 * HOUR)
     incident.degrade()
+    assert "create an HSM" in incident.repair("--dry-run").out
+
+
+@pytest.mark.parametrize(
+    ("fault", "zone", "age"),
+    [
+        (Incident.die, "eu-central-1c", MINUTE),
+        (Incident.die, "eu-central-1c", 3 * DAY),
+        (fall_silent, "eu-central-1a", 3 * HOUR),
+        (fall_silent, "eu-central-1c", 3 * HOUR),
+    ],
+)
+def test_it_uses_an_hsm_that_was_added_outside_hsmctl_since_the_last_good_check(incident, fault, zone, age):
+    incident.run("sync check orders")
+    fault(incident)
+    incident.cloud.add_hsm(incident.cluster.cluster_id, zone)
+    incident.sleep(age)
+    incident.run("sync check orders")
+    incident.assert_repaired(incident.repair())
+    assert not incident.cloud.purchases
+
+
+@pytest.mark.parametrize("history", ["ordered", "checked", "old", "replaces another"])
+def test_an_hsm_that_was_added_for_another_reason_is_no_replacement(incident, history):
+    incident.run("sync check orders --via each-hsm")
+    if history == "ordered":
+        incident.run("hsm add orders --zone eu-central-1c")
+    elif history == "replaces another":
+        incident.cloud.replace_hsm(incident.cluster.cluster_id, incident.others[0])
+    else:
+        incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1c")
+    incident.sleep(2 * DAY if history == "old" else 2 * HOUR)
+    if history == "checked":
+        incident.run("sync check orders")
+    incident.degrade()
+    assert "create an HSM" in incident.repair("--dry-run").out
+
+
+def test_an_hsm_that_leaves_only_one_az_is_no_replacement(incident):
+    incident.cloud.start_deletion(incident.cluster.cluster_id, incident.others[0])
+    incident.sleep(HOUR)
+    incident.run("sync check orders")
+    incident.die()
+    incident.cloud.add_hsm(incident.cluster.cluster_id, "eu-central-1c")
+    incident.sleep(HOUR)
     assert "create an HSM" in incident.repair("--dry-run").out
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Any
 
 from hsmctl.aws.control_plane import pages
@@ -55,6 +55,27 @@ class AwsMetrics(Service):
         start = day - timedelta(hours=1)
         period = _finest_period(self.clock.now() - start)
         return self._read(dict.fromkeys(hsm_ids, cluster_id), metric, start, day + timedelta(hours=25), period)
+
+    def days_of_change(
+        self, cluster_id: str, hsm_ids: Sequence[str], metric: str, since: datetime
+    ) -> Mapping[str, Sequence[datetime]]:
+        """Return by HSM the start of each 24 hours in which its value changed, even if it changed back.
+
+        A change at the very end of such a day is not returned again, since `samples_of_day` reads beyond it.
+        """
+        now = self.clock.now()
+        start = max(since, now - LONGEST_RETENTION).replace(minute=0, second=0, microsecond=0)
+        read = partial(self._read, dict.fromkeys(hsm_ids, cluster_id), metric, start, now, _DAY)
+        lowest = read("Minimum")
+        days = {}
+        for hsm_id, highest in read("Maximum").items():
+            steady = {*lowest[hsm_id]}
+            days[hsm_id] = [
+                day.at
+                for before, day in pairwise((*highest[:1], *highest))
+                if day not in steady or (before in steady and before.value != day.value)
+            ]
+        return days
 
     def has_merged_changes(self, cluster_id: str, hsm_ids: Sequence[str], metric: str, at: datetime) -> bool:
         """Return whether a value of `samples_of_day` at that time may be only the highest of several different ones."""

@@ -27,6 +27,8 @@ from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 
 _RETENTION = timedelta(days=30)
 """How long the newest observation of a scope is kept if it has no keys or certificates, and no problem needs it."""
+LAST_COUNTS = "last_counts:"
+"""Begins the name of a detail with a failed HSM's last counts. It never expires, because CloudWatch merges its own."""
 
 
 class ProblemStanding(StrEnum):
@@ -219,7 +221,8 @@ def compact(memory: Memory) -> Memory:
             if finding.problem_id in problem_ids
             or positions_by_problem.get(finding.problem_id, observation.position) < observation.position
         )
-        never_expires = problem_ids or observation.key_count or has_certificates(observation)
+        has_last_counts = any(name.startswith(LAST_COUNTS) for name in observation.details)
+        never_expires = problem_ids or observation.key_count or has_last_counts or has_certificates(observation)
         if newest[_replacement_key(observation)] is observation and (
             never_expires or now - observation.at <= _RETENTION
         ):

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from functools import cached_property
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.state.rules.observation import RECENT
+from hsmctl.state.rules.observation import NEVER, RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -132,8 +133,24 @@ class FaultyHsm:
         for purchase in situation.actions.purchases if is_younger else self._recent_purchases:
             if purchase.hsm_id == other.hsm_id and purchase.despite_failure:
                 return present_ids.issuperset(purchase.beside)
+        if self._has_enlarged_cluster(other, NEVER if is_younger else situation.now - RECENT):
+            return True
         if other.zone != self.hsm.zone:
             return False
         if have_counted_together:  # the failed HSM still reports, so the time of its failure is unknown
             return self._is_spare and other_times[0] - own_times[0] > FRESH
         return other.state is HsmState.CREATE_IN_PROGRESS or bool(own_times) or self._is_spare
+
+    def _has_enlarged_cluster(self, other: Hsm, since: datetime) -> bool:
+        """Return whether it alone was added outside hsmctl after a check since then, and can take this HSM's place."""
+        situation = self.situation
+        was_ordered = any(purchase.hsm_id == other.hsm_id for purchase in situation.actions.purchases)
+        if was_ordered or situation.in_sync_at(self.hsm.hsm_id, other.hsm_id) != NEVER:
+            return False
+        hsms = existing_hsms(situation.cluster)
+        older_hsms = [hsm for hsm in hsms if hsm != other]
+        working_zones = {hsm.zone for hsm in hsms if hsm not in situation.failed_hsms}
+        if len(working_zones) < min(2, len({hsm.zone for hsm in older_hsms})):
+            return False
+        older_ids = {hsm.hsm_id for hsm in older_hsms}
+        return any(check.at >= since and {*check.scope.hsms} == older_ids for check in situation.observations)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.state.rules.observation import Observation, Scope
+from hsmctl.state.rules.open_problems import LAST_COUNTS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,4 +42,4 @@ def noted_counts(observations: Sequence[Observation], hsm_id: str, since: dateti
 
 
 def _detail_name(hsm_id: str) -> str:
-    return f"last_counts:{hsm_id}"
+    return LAST_COUNTS + hsm_id

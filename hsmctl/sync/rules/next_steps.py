@@ -27,7 +27,7 @@ from hsmctl.base.command import Blank, Command, OptionValue, change_commands
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import pluralize, printable, short_label
-from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.user import KMS_USER, UserDefect
@@ -117,25 +117,7 @@ def _due_verbs(steps: Steps) -> list[str]:
 
 
 def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
-    """Return the steps for one finding, by its kind and cause. The first case that applies decides.
-
-    1. A finding that is named after an HSM gets the steps for a failed HSM, or for one that joins or leaves.
-
-    2. A key that is being copied is checked again 15 minutes after it was made.
-
-    3. A client host or a listing failed while HSMs have failed and fewer than two work: these HSMs come first. A
-    refused password, whose finding names a user in `listed_by`, is not blamed on them.
-
-    4. A client host that does not reach all HSMs gets a test of the network.
-
-    5. A key that is wrong and has no repair command gets the steps for a missing or a differing key.
-
-    6. An HSM that stays behind in the key counts is treated as lacking a key, once a check of the keys has not
-    explained that.
-
-    7. Any other finding keeps its own steps, or gets its repair command as one; a locked user may also stay locked. The
-    fallback is to check again in 15 minutes.
-    """
+    """Return the steps for one finding. A refused password (`listed_by`) is not blamed on an HSM."""
     hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == finding.name), None)
     if hsm and finding.kind is EvidenceKind.HSM:
         return failed_hsm_steps(hsm, situation)
@@ -380,13 +362,6 @@ class _MissingKeyAdvice:
     def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
         """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
 
-        The verification is done if every remaining HSM is shown to have the key, and the faulty HSM has no other last
-        copy. The release of the hold and the removal then follow, unless some users' keys must first be listed.
-
-        Until then, the due step is the best remaining way to verify. If only counts can do that, because the key is not
-        listed or the last reading failed, it is a check 15 minutes after the purchase. If that check has been made, or
-        a reading cannot help for another reason, it is AWS Support. Otherwise it is to read each HSM.
-
         Args:
             earlier_steps: The steps between the hold and the verification.
         """
@@ -608,7 +583,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
     keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
-    last_counts = noted_counts(situation.observations, hsm.hsm_id, situation.now - RECENT)
+    noted_since = max(situation.now - RECENT, situation.in_sync_at(hsm.hsm_id))
+    last_counts = noted_counts(situation.observations, hsm.hsm_id, noted_since)
     if keys_at_risk or last_counts.is_at_risk or situation.counts_most_keys(leaving_ids):
         kind = "user" if last_counts.extra_users else "key"
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it."
@@ -801,9 +777,9 @@ def addition_title(zones: Sequence[str]) -> str:
 
 
 def _removal_steps(situation: Situation, faulty: Sequence[str]) -> Steps:
-    """Return three steps: release the hold, remove the HSMs that lack a key, and check again."""
+    """Return the single steps of a removal. Its override also passes a failed listing, so it gets no ready reason."""
     options: dict[str, OptionValue] = {
-        "--allow-unequal": "it lacks a key",
+        UNCHECKED_WAIVER: Blank("REASON"),
         "--update-clients": situation.has_client_hosts,
     }
     remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)

@@ -9,11 +9,13 @@ A faulty HSM's count differs or has ended, so the counts are compared here inste
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
 from enum import StrEnum
 from functools import cached_property
+from itertools import pairwise
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.command import Command
 from hsmctl.base.conveniences import ORDINARY
@@ -42,6 +44,9 @@ from hsmctl.sync.rules.last_copy import (
 from hsmctl.sync.rules.last_counts import LastCounts, noted_counts
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys
+
+_COPY_LAG = timedelta(minutes=2)
+"""For how long a new key can show in one HSM's counts before it shows in the others'."""
 
 
 class HsmFault(StrEnum):
@@ -74,6 +79,9 @@ class RepairGuard:
     """How many more users each HSM could take; read only if the HSM has failed."""
     are_counts_merged: bool
     """Whether its last counts are known only for a longer period, in which some count changed."""
+    earlier_keys: Samples = field(default_factory=dict)
+    """The counts from the HSM's last change on; read only if it `may_have_stale_counts`."""
+    earlier_free_users: Samples = field(default_factory=dict)
 
     def terms(self) -> RepairTerms:
         """Return the terms for a plan. What busy counts can hide is an estimate that varies, so it gets a margin."""
@@ -157,6 +165,14 @@ class RepairGuard:
         return self.faulty.has_failed and not self.evidence.reaches_all
 
     @property
+    def may_have_stale_counts(self) -> bool:
+        """Whether a silent HSM may have gone on reporting after its failure, whose time AWS does not tell."""
+        if self._last_count is None:
+            return False
+        is_counting = self.faulty.situation.now - self._last_count.at <= FRESH
+        return is_counting or self.faulty.hsm.state is HsmState.DEGRADED
+
+    @property
     def has_surplus(self) -> bool:
         """Whether the counts show, or have shown, more keys or users on the HSM than on the others."""
         return bool(self._extra_keys or self._extra_users)
@@ -223,31 +239,51 @@ class RepairGuard:
 
     @cached_property
     def _earlier_comparison(self) -> LastCounts:
-        """What an earlier repair has found, unless the HSM's count has changed since."""
+        """What an earlier repair has found, unless the HSM's count has changed or it was in sync since."""
         if self._last_count is None:
             return LastCounts()
         observations = self.faulty.situation.observations
-        newest = noted_counts(observations, self._hsm_id, NEVER)
+        newest = noted_counts(observations, self._hsm_id, self.faulty.situation.in_sync_at(self._hsm_id))
         if newest.own_keys == self._last_count.value:
             return newest
         if self._counted_alone_at or self.are_counts_merged:
             return noted_counts(observations, self._hsm_id, self._last_count.at)
         return LastCounts()
 
-    @property
+    @cached_property
     def _extra_keys(self) -> int:
-        surplus = max(self._totals.surplus.get(self._hsm_id, 0), self._earlier_comparison.extra_keys)
+        earlier_surplus = max(self._earlier_comparison.extra_keys, self._outgrown_surplus(self.earlier_keys))
+        surplus = max(self._totals.surplus.get(self._hsm_id, 0), earlier_surplus)
         if self._owners is not None or self.is_silent:
             return max(surplus, self._unlisted.surplus.get(self._hsm_id, 0))
         return surplus
 
-    @property
+    @cached_property
     def _extra_users(self) -> int:
-        users = {
-            counted_id: [replace(sample, value=-sample.value) for sample in samples]
-            for counted_id, samples in self.free_users.items()
-        }
-        return max(self._compare(users, ()).surplus.get(self._hsm_id, 0), self._earlier_comparison.extra_users)
+        return max(
+            self._compare(_negated(self.free_users), ()).surplus.get(self._hsm_id, 0),
+            self._outgrown_surplus(_negated(self.earlier_free_users)),
+            self._earlier_comparison.extra_users,
+        )
+
+    def _outgrown_surplus(self, samples: Samples) -> int:
+        """Return the HSM's surplus before the others grew without it, which can have made up for that.
+
+        Their first rise after its last change may be the copy of its last key, so the second is looked at too. A later
+        lead would come from deletions that it has missed.
+        """
+        own_changes = (new.at for old, new in pairwise(samples.get(self._hsm_id, ())) if new.value != old.value)
+        since = max(max(own_changes, default=NEVER), self.faulty.situation.in_sync_at(self._hsm_id))
+        moments: set[datetime] = set()
+        for values in filter(None, map(samples.get, self._staying_ids)):
+            rises = (new.at for old, new in pairwise(values) if new.value > old.value and old.at >= since)
+            moments.update([*rises, values[-1].at][:2])
+
+        def surplus_before(moment: datetime) -> int:
+            earlier = {hsm_id: [each for each in values if each.at < moment] for hsm_id, values in samples.items()}
+            return self._compare(earlier, ()).surplus.get(self._hsm_id, 0)
+
+        return max((min(surplus_before(moment), surplus_before(moment - _COPY_LAG)) for moment in moments), default=0)
 
     @property
     def _has_unexplained_count(self) -> bool:
@@ -272,7 +308,7 @@ class RepairGuard:
 
     def _why_not_compared(self) -> str:
         """Return why the counts say nothing about the keys that were not listed on the HSM."""
-        if self.is_silent and self.are_counts_merged:
+        if self.are_counts_merged and (self.is_silent or not self.evidence.sees_every_key):
             return f"CloudWatch has merged the old counts, and they changed around the failure of {self._hsm_id}"
         if self._counted_alone_at and self._staying_ids and not self._has_stand_in(self._counted_alone_at):
             return self._totals.doubt
@@ -339,6 +375,10 @@ class RepairGuard:
             yield f"The keys of KMS can only be counted. {self._hsm_id} has no more of them than the others."
         elif usual_limit:
             yield usual_limit
+
+
+def _negated(samples: Samples) -> Samples:
+    return {hsm_id: [replace(each, value=-each.value) for each in values] for hsm_id, values in samples.items()}
 
 
 def _was_counted_at(samples: Sequence[Sample], moment: datetime) -> bool:

@@ -32,7 +32,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
+from hsmctl.state.rules.observation import NEVER, RECENT, Method, Observation, Subject, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -77,12 +77,7 @@ class EarlierActions:
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
-    """Return what was done, by cluster id, according to the journal's records and the operations in them.
-
-    A hold's record has its `cluster`, its time `at`, and `for_keys`, whether keys differed then. Each step that created
-    an HSM is a purchase. Its results (`found`) have the new HSM's id under the step's input `name`. What it stored at
-    its start (`before`) has, as `known_hsms`, the ids of the HSMs in that AZ.
-    """
+    """Return what was done, by cluster id, according to the journal's records and the operations in them."""
     holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
     for operation in operations:
@@ -255,6 +250,12 @@ class Situation:
         """Return whether such a check has also listed keys, if the context can do that at all."""
         can_list = self.has_client_hosts and any(self.checked_users)
         return any(check.has_checked_keys or not can_list for check in self._checks_of(hsms))
+
+    def in_sync_at(self, *hsm_ids: str) -> datetime:
+        """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
+        passed = (check for check in self.observations if check.passed and check.has_checked_keys)
+        complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
+        return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
 
     def _checks_of(self, hsms: Sequence[Hsm]) -> list[Observation]:
         hsm_ids = {hsm.hsm_id for hsm in hsms}

@@ -68,6 +68,10 @@ class FakeMetrics:
             raise error
         return {name: self._values(name, metric) for name in hsm_ids}
 
+    def days_of_change(self, cluster_id, hsm_ids, metric, since):
+        """It has no history."""
+        return dict.fromkeys(hsm_ids, ())
+
     def _values(self, name: str, metric: str) -> list[Sample]:
         if name in self.estate.without_metrics:
             return []

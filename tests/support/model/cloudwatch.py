@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from functools import lru_cache
+from itertools import pairwise
 from operator import attrgetter, itemgetter
 from zlib import crc32
 
@@ -46,6 +47,16 @@ class CloudWatch:
             periods = self._merged(cluster_id, hsm_id, metric, start - HOUR, start + 25 * HOUR)
             highest[hsm_id] = [Sample(began, max(values)) for began, values in periods.items()]
         return highest
+
+    def days_of_change(self, cluster_id, hsm_ids, metric, since):
+        if "old metrics denied" in self._cloud.obstacles:
+            raise Denied("cloudwatch:GetMetricData", "not authorized")
+        days = dict.fromkeys(hsm_ids, ())
+        for hsm_id, hsm in self._hsms(cluster_id).items():
+            values = [(at, _reported(metric, 0, counts)) for at, counts in hsm.counts if counts]
+            changes = (at for (_, old), (at, new) in pairwise(values) if new != old and moment(at) >= since)
+            days[hsm_id] = sorted({moment(at // DAY * DAY) for at in changes})
+        return {hsm_id: days[hsm_id] for hsm_id in hsm_ids}
 
     def has_merged_changes(self, cluster_id, hsm_ids, metric, at):
         start = (at - moment(0)).total_seconds()
@@ -106,7 +117,8 @@ class CloudWatch:
             changes = bisect_right(hsm.counts, minute * MINUTE + habit % 59, key=itemgetter(0))
             is_dropped = habit and (minute + habit) % 20 == 0
             if changes and not is_dropped:
-                samples += _reported(metric, minute, hsm.counts[changes - 1][1])
+                counts = None if hsm.is_unhealthy and metric == "HsmUnhealthy" else hsm.counts[changes - 1][1]
+                samples += _reported(metric, minute, counts)
         return samples
 
 

@@ -41,6 +41,8 @@ class TrueHsm:
     counts: list[tuple[float, tuple[int, int] | None]] = field(default_factory=list)
     """From when it had how many keys and users; None while it was dead."""
     is_dead: bool = False
+    is_unhealthy: bool = False
+    """Whether CloudWatch says so although the HSM still reports its counts."""
     is_cut_off: bool = False
     """Whether the client host cannot reach it."""
 
