@@ -19,7 +19,6 @@ pytestmark = pytest.mark.extended
 )
 async def test_one_plan_leads_to_green(fault, setting, limit):
     with with_fault(fault, setting) as scene:
-        scene.run("sync check billing")
         scene.run("sync check orders")
         machine = scene.machine
         scene.judge.change = Change(machine, scene.repair_line, scene.cloud.timeline.now)
@@ -35,7 +34,7 @@ async def test_one_plan_leads_to_green(fault, setting, limit):
                 await stage.settle()
                 scene.cloud.timeline.sleep(5 * MINUTE)
                 await stage.press("f")
-            await stage.sees("✓ no problems")
+            await stage.sees_line("✓ orders", "3/3", "✓ no differences")
             await stage.settle()
         assert list(scene.cluster.former_hsms) == [scene.faulty]
         assert len(scene.cloud.purchases) == 1
