@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import age, join_first_names, short_label
-from hsmctl.sync.rules.evidence.cluster_evidence import Clue, NextStep, StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import AlternativeStep, Clue, NextStep, StepAction
 from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 
 _MOST_NAMED = 10
@@ -30,7 +30,7 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
     fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
     # Asking AWS Support (EVIDENCE) and replacing an HSM are alternatives, so the second gets "Or".
     is_choice = len(fixes) > 1 and due_steps[0].action in (StepAction.EVIDENCE, StepAction.REPLACE)
-    if is_choice and not fixes[1].says.startswith("Or "):
+    if is_choice and not isinstance(due_steps[1], AlternativeStep):
         fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}" + fixes[1].says[1:])
     return tuple(fixes)
 

@@ -38,6 +38,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     KEY_METRIC,
     LASTING_GAP,
+    AlternativeStep,
     EvidenceKind,
     EvidenceLevel,
     NextStep,
@@ -518,7 +519,7 @@ def size_steps(situation: Situation, size: IntendedSize, section: ClusterSection
     if not (size.hsms or situation.cluster.active_hsms):  # no HSMs are intended already
         return (growth,)
     command = section.command(size.lowered_settings(situation.cluster))
-    return growth, NextStep(StepAction.REPLACE, "Or state that this size is intended", "", command, due=True)
+    return growth, AlternativeStep(StepAction.REPLACE, "Or state that this size is intended", "", command, due=True)
 
 
 def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
