@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
+from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
 from hsmctl.base.progress import waiting_on
@@ -138,7 +138,7 @@ def aws_errors(action: str) -> Iterator[None]:
     except boto.ConfigParseError as error:
         raise invalid_aws_file(error.kwargs["path"], dict(error.kwargs)["error"]) from error
     except boto.ProfileNotFound as error:
-        raise UsageError("AWS configuration", one_line(error), "aws configure list-profiles") from error
+        raise UsageError("AWS configuration", one_line(error), LiteralAwsCommand("configure list-profiles")) from error
     except (boto.InvalidConfigError, boto.UnknownCredentialError) as error:
         raise UsageError("AWS configuration", one_line(error), _PROFILE_HINT) from error
     except boto.MissingDependencyException as error:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Self
 
 from hsmctl.aws.role_cache import FOLDER
+from hsmctl.base.command import LiteralAwsCommand
 from hsmctl.base.text_format import shell_word
 
 
@@ -48,9 +49,9 @@ class ProfileChain:
         """The hint on how to get new credentials for the last profile."""
         settings = list(self.profiles.values())[-1]
         if "sso_session" in settings or "sso_start_url" in settings:
-            return f"aws sso login --profile {self.source}"
+            return LiteralAwsCommand(f"sso login --profile {self.source}")
         if "login_session" in settings:
-            return f"aws login --profile {self.source}"
+            return LiteralAwsCommand(f"login --profile {self.source}")
         if "credential_process" in settings:
             return f"run the credential_process of profile {self.source} in a shell, and correct what it reports"
         if "aws_access_key_id" in settings:

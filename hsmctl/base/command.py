@@ -283,8 +283,8 @@ class AwsCommand(Advice):
         return AwsCommand(self.call, region=self.region, other_account=self.other_account, context=context)
 
 
-class AwsHelp(AwsCommand):
-    """A command that opens a help page of the AWS CLI, and so needs no profile or region."""
+class LiteralAwsCommand(AwsCommand):
+    """A command of the AWS CLI that does not get the context's profile and region, such as a sign-in or a help page."""
 
     def in_context(self, _: ShellContext) -> AwsCommand:
         """Return the command as it is."""

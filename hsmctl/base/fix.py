@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hsmctl.base.command import Command, join_text
+from hsmctl.base.command import Command, first_command, join_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +27,11 @@ class Fix:
         if isinstance(hint, Command):
             return cls(command=hint)
         return cls(says=hint)
+
+    @property
+    def shell_line(self) -> str:
+        """What can be pasted into a shell: the command, or else the first one in the sentence."""
+        return first_command(self.command or self.says) or self.command
 
     def __bool__(self) -> bool:
         return bool(self.command or self.says)

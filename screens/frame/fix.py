@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from hsmctl.base.command import Blank, Command, first_command, option_values, parts_of
+from hsmctl.base.command import Blank, Command, option_values, parts_of
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
@@ -71,7 +71,7 @@ class FixAction(NamedTuple):
 
 def fix_action(fix: Fix) -> FixAction | None:
     """Return what `f` does with the first command of a fix, also within a sentence; None if it has no command."""
-    text = first_command(fix.command or fix.says)
+    text = fix.shell_line
     if not text:
         return None
     says = fix.says if fix.command == text else str(fix)

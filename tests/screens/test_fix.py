@@ -13,7 +13,7 @@ from support.world import CLUSTER, HSMS
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.app import forms
-from hsmctl.base.command import AwsCommand, AwsHelp, join_text
+from hsmctl.base.command import AwsCommand, LiteralAwsCommand, join_text
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.screens.frame.command_form import typed_values
@@ -107,7 +107,7 @@ ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
         ("it is locked: " + parsed("user unlock bob") + ", then wait", "user unlock bob", "hsmctl user unlock bob"),
         ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}  # a caution"),
         (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
-        (AwsHelp("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
+        (LiteralAwsCommand("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
         ("ask AWS Support", "", ""),
     ],
 )
@@ -115,6 +115,10 @@ def test_only_the_command_of_a_sentence_is_opened_or_copied(advice, line, copied
     action = step_action(Fix.from_hint(advice))
     assert action.line == line
     assert action.copied == copied
+
+
+def test_a_command_that_was_stored_as_text_is_copied() -> None:
+    assert step_action(Fix(command="hsmctl doctor")).copied == "hsmctl doctor"
 
 
 @pytest.mark.parametrize("noun", [noun.name for noun in NOUNS])

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from hsmctl.base.aws_profiles import aws_profiles
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, LiteralAwsCommand
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.loopback import EMULATOR_ENDPOINT_HINT, is_loopback
 from hsmctl.base.pem import read_certificates
@@ -166,7 +166,7 @@ def _check_profile(name: str, environ: Mapping[str, str]) -> Iterator[SettingPro
         yield SettingProblem("profile", str(error), error.hint, is_outside=True)
         return
     if name not in profiles:
-        hint = did_you_mean(name, profiles) or f"aws configure --profile {shell_word(name)}"
+        hint = did_you_mean(name, profiles) or LiteralAwsCommand(f"configure --profile {shell_word(name)}")
         yield SettingProblem("profile", f"there is no AWS profile {name!r}", hint, is_outside=True)
 
 

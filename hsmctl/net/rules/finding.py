@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import NamedTuple
 
-from hsmctl.base.command import SAME_CLUSTER, AwsCommand, AwsHelp, Blank, Command
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Blank, Command, LiteralAwsCommand
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
@@ -450,7 +450,7 @@ def make_finding(
     if isinstance(fix, list):
         steps = tuple(fix)
         fix = steps[0].preferred_command
-    elif isinstance(fix, AwsCommand) and not isinstance(fix, AwsHelp):
+    elif isinstance(fix, AwsCommand) and not isinstance(fix, LiteralAwsCommand):
         steps = (FixStep(fix),)
     return NetFinding(
         code=code,

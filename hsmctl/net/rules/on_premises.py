@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.base.command import SAME_CLUSTER, AwsHelp, Command
+from hsmctl.base.command import SAME_CLUSTER, Command, LiteralAwsCommand
 from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.endpoint import Endpoint
@@ -463,7 +463,7 @@ def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: End
 def not_connected_finding(snapshot: Snapshot, vpc_id: str, other_network: str) -> NetFinding:
     """Return a finding that nothing connects the VPC with another VPC or an on-premises network."""
     sentence = f"{vpc_id} and {other_network} are not connected by peering, transit gateway, VPN or Direct Connect."
-    fix: str | list[FixStep] = AwsHelp("ec2 create-vpn-connection help")
+    fix: str | list[FixStep] = LiteralAwsCommand("ec2 create-vpn-connection help")
     if other_network.startswith("vpc-"):
         fix = [request_peering(_peering_side(snapshot, vpc_id), _peering_side(snapshot, other_network))]
         sentence += NEXT_STEPS
@@ -557,7 +557,7 @@ def _no_link_finding(snapshot: Snapshot, vgw_id: str) -> NetFinding:
         Direction.BOTH,
         f"{vgw_id} has no VPN connection, virtual interface or Direct Connect gateway association.",
         evidence=(vgw_id,),
-        fix=AwsHelp("ec2 create-vpn-connection help"),
+        fix=LiteralAwsCommand("ec2 create-vpn-connection help"),
     )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from hsmctl.base.command import AwsHelp
+from hsmctl.base.command import LiteralAwsCommand
 from hsmctl.net.rules.client_vpn import check_client_vpn, other_region_finding
 from hsmctl.net.rules.direct_connect import (
     Association,
@@ -186,5 +186,5 @@ def _no_interface_finding(association: Association, kind: str, interfaces: Seque
         Direction.BOTH,
         f"{association.gateway_id} has no {kind} virtual interface{others}, and {association.associated_id} needs one.",
         evidence=(association.gateway_id, association.associated_id, *(interface.id for interface in interfaces)),
-        fix=AwsHelp(f"directconnect create-{kind}-virtual-interface help"),
+        fix=LiteralAwsCommand(f"directconnect create-{kind}-virtual-interface help"),
     )

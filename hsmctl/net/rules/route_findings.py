@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from hsmctl.base.command import SAME_CLUSTER, AwsCommand, AwsHelp, Command
+from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command, LiteralAwsCommand
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, FindingCode, FixStep, NetFinding, aws_command, make_finding
@@ -100,7 +100,7 @@ def report_shadowed_route(table: RouteTable, choice: RouteChoice, direction: Dir
 def local_route_captures(vpc_id: str, cidr: Cidr | None, destination: Endpoint, direction: Direction) -> NetFinding:
     """Report that the local route takes all addresses of the VPC's range, although another network has them too."""
     where = f"{cidr or 'a range'} of {vpc_id}"
-    fix = AwsHelp("ec2 create-nat-gateway help")
+    fix = LiteralAwsCommand("ec2 create-nat-gateway help")
     evidence = [vpc_id]
     if cidr is not None:
         evidence.append(str(cidr))
