@@ -328,6 +328,7 @@ class MemoryConsole:
         self._cluster = cluster
         self._cluster_id = cluster_id
         self.host = host
+        self.gate = cluster.gate
 
     @property
     def mode(self) -> CliMode:
@@ -393,7 +394,7 @@ class MemoryConsole:
         check_may_log_in(user, role)
         if user.mfa and factor is None:
             raise MfaRequired(f"user {user.name}", "it has a second factor")
-        with self._cluster.gate(Replica(name=self.host, cluster_id=self._cluster_id), login, float("inf")):
+        with self.gate(Replica(name=self.host, cluster_id=self._cluster_id), login, float("inf")):
             self._cluster.attempts.append(login.user)
             for hsm in self._cluster.reached():
                 held = self._cluster.users[hsm]

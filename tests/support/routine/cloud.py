@@ -163,9 +163,10 @@ class RoutineCloud(Cloud):
 class ConfiguredHosts:
     """Stands in for CliConsoles. A host finds all HSMs through any valid address, and lists no key on a single HSM."""
 
-    def __init__(self, world, contents: ClusterOfToken) -> None:
+    def __init__(self, world, contents: ClusterOfToken, gate) -> None:
         self._world = world
         self.cluster = contents
+        self._gate = gate
 
     def names(self) -> tuple[str, ...]:
         return self._world.clients.names()
@@ -186,7 +187,9 @@ class ConfiguredHosts:
         entry = ConfiguredCluster(
             cluster_id="", addresses=addresses, client_certificate=self._world.clients.shown.get(host, "")
         )
-        yield _Console(contents, cluster_id, host, entry, needs_two_hsms=self._world.clients.check and not config)
+        console = _Console(contents, cluster_id, host, entry, needs_two_hsms=self._world.clients.check and not config)
+        console.gate = self._gate
+        yield console
 
 
 class _Console(MemoryConsole):

@@ -32,6 +32,7 @@ from hsmctl.base.settings.loader import read
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.connection import Connection
+from hsmctl.connection.adapters import login_gate
 from hsmctl.state.rules.lease import LOCKS
 
 LAPTOP = "laptop"
@@ -70,7 +71,6 @@ class RoutineWorld(KmsWorld):
         self.backups.plane = self.plane
         self.clock = MachineClock(self.plane.timeline)
         self.clock.sleep = self._sleep
-        self.consoles = ConfiguredHosts(self, self.contents)
         self.clients.now = self.clock.now
         self.clients.ca = _authority().pem
         self.bucket = MemoryBucket(self.clock)
@@ -105,6 +105,7 @@ class RoutineWorld(KmsWorld):
         super().stand_in(connection)
         del connection.history, connection.initializations, connection.holds
         connection.bucket = self.bucket if connection.context.state else None
+        connection.consoles = ConfiguredHosts(self, self.contents, login_gate(connection, connection.breaker))
         connection.journal = _PausingJournal(connection.state.journal, self._end_step)
         cloudwatch = CloudWatch(self.plane, self.clock, is_late=True)
         connection.outside |= {AwsMetrics: cloudwatch, AwsAuditLog: cloudwatch}
