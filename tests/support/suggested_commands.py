@@ -186,8 +186,8 @@ def _syntax_fault(command):
                 parameter.type.convert(value, parameter, line.context)
     except click.ClickException as error:
         return error.format_message()
-    if any(line.values.get(name, "REASON") != "REASON" for name in _CAN_COST_A_KEY) and not command.repeats:
-        return "only the operator gives a reason for an override that can cost a key"
+    if line.values.get("allow_last_copy", "REASON") != "REASON" and not command.repeats:
+        return "only the operator gives a reason for losing a last copy"
     if any(re.fullmatch(r"\$?'.*'", word) and len(word) > 2 for word in command.words):
         return "a word was quoted before it was given to Command"
     names = {command.cluster}
@@ -235,6 +235,9 @@ def _unescaped_start(command):
 
 def _choice_fault(command, typed, cluster_count):
     line = parse_words(command.words)
+    for name in _CAN_COST_A_KEY:
+        if line.values.get(name) not in (None, "REASON", typed.get(name)):
+            return f"only the operator gives a reason for {name}, which can cost a key"
     if "contexts" not in typed and "--context" not in command.options:
         for name in _CONTEXT_OPTIONS:
             if line.values.get(name) != typed.get(name):

@@ -495,7 +495,7 @@ def replacing(counts, key=LISTED, via="login"):
 def test_each_hsm_that_lacks_the_key_gets_a_new_one_in_its_zone():
     add, _, remove = replacing((5, 4, 4))
     assert add.startswith(f"hsmctl hsm add {CLUSTER} --zone eu-central-1b --zone eu-central-1c")
-    assert remove.startswith(f"hsmctl hsm remove {HSMS[1]} {HSMS[2]} --allow-unequal")
+    assert remove.startswith(f"hsmctl hsm remove {HSMS[1]} {HSMS[2]} --allow-unequal REASON")
 
 
 def test_no_hsm_is_removed_while_the_faulty_one_is_unknown():
