@@ -160,10 +160,6 @@ class Admins(Service):
 
         No password is used. An MFA key that differs from the last one in the journal gives an unknown result, with
         which the plan may go on.
-
-        Args:
-            users: The users of the cluster, as cloudhsm-cli lists them.
-            role: The role that the user must have.
         """
         name = access.admin.lower()
         obstacle = Precondition(what=f"{name} can log in", problem=f"{name} cannot log in", holds=False)

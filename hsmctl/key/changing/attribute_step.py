@@ -140,9 +140,7 @@ class AttributeSteps(Service):
     def _change(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run a step that sets attributes of one object.
 
-        The step has a `reference`, cloudhsm-cli's number for the key, if it changes a key of a cluster; cloudhsm-cli
-        then makes the change. Certificates and the keys of other tokens are changed over PKCS#11. The journal is
-        written first in both cases, so that the previous uses survive an interruption.
+        The journal is written first, so that the previous uses survive an interruption.
         """
         key = key_of_inputs(step.inputs)
         wanted = in_safe_order(attributes_of_inputs(step.inputs))
@@ -168,9 +166,8 @@ class AttributeSteps(Service):
     def _record_change(self, step: Step) -> None:
         """Write to the journal that a key is disabled, enabled or renamed.
 
-        A later deletion or `enable` reads that. In the step's inputs, `why` is "disable", "enable" or empty, which
-        gives the record `key-disabled`, `key-enabled` or none. `uses` are the key's uses before the change, and `place`
-        is the token's cluster id, serial number or name; plans of earlier versions lack it.
+        A later deletion or `enable` reads that. In the step's inputs, `uses` are the key's uses before the change, and
+        `place` is the token's cluster id, serial number or name; plans of earlier versions lack it.
         """
         key = key_of_inputs(step.inputs)
         wanted = attributes_of_inputs(step.inputs)

@@ -1,7 +1,5 @@
 """Changes the attributes of a cluster's keys with cloudhsm-cli, because CloudHSM's PKCS#11 library cannot.
 
-`AttributeSteps` calls `add_references` while it plans a change, and `set` when a step runs.
-
 A key is found by its identity (class, id and label), and changed by its key reference, which is the same on every HSM.
 A change is complete when cloudhsm-cli reports the new value without differences between HSMs. If the key has a quorum,
 its approvers sign a bundle first.
@@ -47,11 +45,6 @@ class ClusterAttributes(Service):
         self, replica: Replica, steps: tuple[Step, ...], bundle: str
     ) -> tuple[tuple[Step, ...], tuple[Precondition, ...]]:
         """Return the steps with each key's reference added, and the preconditions for changing the keys.
-
-        The first precondition says that cloudhsm-cli can be used. If it cannot, that one fails, and the steps are
-        returned unchanged. The others are returned only if they fail: the logged-in user owns each key, every HSM has
-        it, the HSMs agree on its quorum, and a key with a quorum has enough approvers and a host with the interactive
-        mode. Such a key always gets the precondition that a bundle is given.
 
         Args:
             bundle: The file for approvals, which is added to each step's inputs; empty if none was given.
@@ -199,8 +192,6 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
     """Return the report of the key that a step changes.
 
     Several indistinguishable keys are accepted only for a new label; the first one is then renamed.
-
-    Raises Conflict if cloudhsm-cli lists no such key, or several.
     """
     key = key_of_inputs(step.inputs)
     reports = listed.get(key.identity, ())
@@ -217,9 +208,8 @@ def _key_of_step(listed: Reports, step: Step) -> ReportedKey:
 def _changeable_precondition(key: Key, reported: ReportedKey) -> Precondition:
     """Return the precondition that every HSM has the key and that all agree on its management quorum.
 
-    `coverage` is `FULL` if every HSM has the key. `manage_quorum`, the number of approvals that a change needs, is None
-    if the HSMs disagree. `group` is the failure without the key's name, so that a long plan can show it once for many
-    keys.
+    `manage_quorum`, the number of approvals that a change needs, is None if the HSMs disagree. `group` is the failure
+    without the key's name, so that a long plan can show it once for many keys.
     """
     holds = True
     why = ""

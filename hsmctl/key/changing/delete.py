@@ -81,15 +81,11 @@ class KeyDeletion(Service):
     def plan_delete(self, scope: ChangeScope, choose: ChooseKeys, *, waiver_reason: str, seconds: float) -> Plan:
         """Plan to delete objects, with one step for each.
 
-        No other crypto user may own a key, and `_deletion_checks` must pass.
-
-        Warnings do not stop the plan. They say whether a backup has the keys, which KMS keys were imported from them,
-        which halves and certificates stay behind, and which users lose a shared key.
-
         Raises Conflict if no key was chosen, or one is the only key that can unwrap.
 
         Args:
-            waiver_reason: The operator's reason for deleting keys without that week; it may be empty.
+            waiver_reason: The operator's reason for deleting keys that have not been disabled for a week; it may be
+                empty.
         """
 
         def find_more(search: KeySearch) -> None:
@@ -244,13 +240,7 @@ class KeyDeletion(Service):
     ) -> Precondition:
         """Check that a key has been disabled for a week.
 
-        An object without a secret value always passes. A private or secret key passes only if it has no uses now, and
-        the journal says that it was disabled at least `QUARANTINE` ago. Any other key fails, but the plan may go on if
-        `waiver_reason`, the value of --now, is given.
-
         Args:
-            key: The key as the token lists it now.
-            name: What the plan calls it.
             disabled: The journal's record of when it was disabled, if there is one.
             disable: The advice that says how to disable it.
             waiver_reason: The operator's reason for not waiting; it may be empty.

@@ -85,9 +85,6 @@ class KeyDisabling(Service):
 
         A selected key without such a record is skipped if it is the other half of a selected key that has one, as with
         --pair after only the private key was disabled.
-
-        Raises Conflict if no key was chosen, or this machine's journal has no record of the uses of any other selected
-        key.
         """
         self.use(AttributeSteps).check_changeable(scope)
         replica, token, keys, selected = self.use(ChangePlanning).select_keys(scope, choose, seconds)

@@ -132,10 +132,7 @@ class ChangePlanning(Service):
     ) -> ChosenKeys:
         """Search the first replica that answers, and select the objects to change with `choose`.
 
-        The search uses PKCS#11, or cloudhsm-cli for a cluster that nothing else reaches (`is_cli_only`). The `token` of
-        the result has the inputs by which each step later recognizes the same token.
-
-        Raises Conflict if nothing is selected, or a selected key backs a KMS key.
+        The `token` of the result has the inputs by which each step later recognizes the same token.
 
         Args:
             find_more: Adds further objects that the plan's checks need to the search.

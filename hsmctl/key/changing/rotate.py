@@ -132,19 +132,15 @@ class KeyRotation(Service):
     ) -> Plan:
         """Plan to create a replacement key with `label`, check that every HSM has it, and share it.
 
-        The old key is read from the first replica that answers, and its users and quorum from cloudhsm-cli. The new key
-        is shared with the same users; of a pair, only the private key is shared. `LabelChecks` is asked only if all
-        other preconditions are met, and not for the temporary label of a rotation in place.
+        The new key is shared with the same users; of a pair, only the private key is shared.
 
         With `disable`, the steps that disable the old key come last. If its users could be read, those steps first
-        check that each of them has the new key, because the old one may have been shared since. Without `disable`, the
-        plan's last warning gives the command that disables the old key later.
+        check that each of them has the new key, because the old one may have been shared since.
 
         Raises Conflict if no key matches, hsmctl cannot create a key of its type or size, or it has no uses.
 
         Args:
             name: Selects the old key, which must be a secret or private key.
-            disable: Also disable the old key at the end.
             old_label: For a rotation in place, the label that the old key will get; `label` is then only temporary.
         """
 
@@ -317,8 +313,8 @@ class KeyRotation(Service):
         """Return `checks`, with the passed `label_checks` marked unknown unless cloudhsm-cli confirmed them.
 
         On a cluster those checks rest on the listing of one HSM. They count as confirmed if there is a client host and
-        no check is failed or unknown, because `LabelChecks` has then found nothing. A token without a cluster needs no
-        confirmation. A marked check still holds, so it does not stop the plan.
+        no check is failed or unknown, because `LabelChecks` has then found nothing. A marked check still holds, so it
+        does not stop the plan.
         """
         is_doubted = any(check.unknown or not check.holds for check in checks)
         if not replica.cluster_id or (self.connection.host_names(replica.cluster_id) and not is_doubted):
@@ -349,12 +345,7 @@ class KeyRotation(Service):
         """Ask cloudhsm-cli for the old key's users and quorum, and check that the new key can get them.
 
         PKCS#11 does not show these. Without a cluster or a client host, the new key therefore gets neither, with a
-        warning unless the token does not look like CloudHSM. If cloudhsm-cli fails, the result has a failed
-        precondition.
-
-        Otherwise the logged-in user will own the new key, and the old key's other users, including its owner, get it
-        shared. The HSMs must agree on the old key's quorum and users (`unmet_for_rotation`). Each user must be a
-        crypto user on all HSMs.
+        warning unless the token does not look like CloudHSM.
 
         Args:
             added_label: The label that the rotation adds to those users' keys; none of them may have it already.
@@ -675,9 +666,7 @@ def replacement_spec(token: Token, key: Key, label: str) -> KeySpec:
 def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> dict[str, dict[str, bool]]:
     """Return the uses and restrictions of a key and of its public key.
 
-    The result has the attributes under "secret", or under "private" and "public". If exactly one public key is known,
-    the new one gets its rights. Otherwise it gets the counterpart of each private use, such as verify for sign,
-    provided that all `halves` have that counterpart.
+    The result has the attributes under "secret", or under "private" and "public".
 
     Args:
         halves: The public keys that may belong to `key`; there can be none or several.

@@ -63,18 +63,8 @@ class KeyShare(Service):
     def plan(self, scope: ChangeScope, choose: ChooseKeys, wanted: SharingWanted, *, seconds: float) -> Plan:
         """Return the plan to share or unshare keys. Public keys are left out, because every crypto user can use them.
 
-        The preconditions concern each user and each key. Before sharing, the users' own
-        keys are searched for the same labels, but only if all other preconditions are met. If only public keys were
-        chosen, the plan is refused; if another user owns one of them, the error says that instead.
-
-        Raises UsageError if the token is not a cluster.
-
         Raises Conflict if no private or secret key was chosen, one is not listed exactly once, or a user does not
         exist.
-
-        Args:
-            choose: Selects the keys on the token.
-            wanted: The users, whether to share or unshare (`shared`), and the file for quorum approvals (`bundle`).
         """
         if scope.cluster_id is None:
             why = f"only CloudHSM shares keys between users, and {scope.replicas[0].name} names no cluster"
@@ -157,14 +147,7 @@ class KeyShare(Service):
     def _change_sharing(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Share or unshare one key with one user, after collecting any approvals.
 
-        Nothing is done if the key is already shared with the user on every connected HSM or, to unshare, on none
-        (`is_as_wanted`). Otherwise the key's management quorum says how many approvals are needed; a value of 1 or less
-        means none. They are exchanged through the file `inputs.bundle`. Afterwards the key is read again, and Partial
-        is raised if an HSM lacks the change.
-
         A quorum token is valid only in its session, so the session as a whole has no time limit.
-
-        The generator yields progress messages. It returns the step's results for later steps, which are always empty.
         """
         inputs = ShareInputs.of(step.inputs)
         shared = step.action == KeyAction.SHARE_KEY

@@ -75,15 +75,10 @@ class KeyTrust(Service):
     ) -> Plan:
         """Plan to set `trusted` of one key as the admin of `access`.
 
-        The plan has one step, whose inputs name the admin, the key and the token on which to read the result. It
-        requires that the key is suitable, and that the admin can log in. If hsmctl cannot run an admin's session on
-        that host, the refusal shows the command to type by hand.
-
-        Raises Conflict if no key matches, or cloudhsm-cli cannot tell it from another.
+        If hsmctl cannot run an admin's session on that host, the refusal shows the command to type by hand.
 
         Args:
             choose: Selects the key from the objects found on the token. Only its first result is changed.
-            access: The cluster, the client host and the admin who logs in.
         """
         changes = self.use(ChangePlanning)
         replica, token, _keys, (key, *_) = changes.select_keys(scope, choose, seconds)

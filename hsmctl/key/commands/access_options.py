@@ -65,9 +65,6 @@ def check_access(choice: TokenChoice, access: KeyAccess, label: bytes, *, allow_
     A key that is shared with nobody needs no check, because it cannot have a quorum either.
 
     Args:
-        choice: Its `single_token()` returns the selected token, or the HSMs of the selected cluster; the first is used.
-        access: The users with whom the key is to be shared, and its quorum values.
-        label: The label of the new key.
         allow_duplicate: Whether --allow-duplicate was given, which is refused for a shared key.
     """
     if not access.users:

@@ -246,12 +246,7 @@ def _cluster_of(session: Session, name: str) -> str:
 
 
 def _copy_end(session: Session, name: str, cluster: str | None, crypto_user: str) -> CopyEnd:
-    """Resolve the value of --from or --to, `name`, to the token or HSM that the copy uses.
-
-    A token entry of the context comes first; it logs in as `crypto_user` only if it names a cluster. A cluster id gives
-    the first of the cluster's replicas that can be read. An HSM id gives that HSM, which is looked for in `cluster` or
-    else in the only cluster. Any other name raises Conflict.
-    """
+    """Resolve the value of --from or --to, `name`, to the token or HSM that the copy uses."""
     connection = session.connection
     name = token_name(connection.context, name)
     entry = next((entry for entry in connection.context.tokens if entry.name == name), None)

@@ -1,9 +1,4 @@
-"""The command `key derive`: computes a shared secret with ECDH, or derives a secret from a key with HKDF.
-
-`KeyDerive` has the token compute the secret: `agree` does ECDH, and `expand` does HKDF. This file checks the options,
-and either writes the secret to a file or, for HKDF with --label, has it stored as a new key and waits until every HSM
-lists that key.
-"""
+"""The command `key derive`: computes a shared secret with ECDH, or derives a secret from a key with HKDF."""
 
 from __future__ import annotations
 

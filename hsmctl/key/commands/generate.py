@@ -168,8 +168,6 @@ def creation_exit_code(created: CreatedKeys) -> ExitCode:
 def suggest_after_creation(choice: TokenChoice, replica: Replica, created: CreatedKeys) -> None:
     """Suggest the next command: `sync check` if an HSM lacks the new objects, otherwise `key list`.
 
-    `key list` names the cluster, unless --on selected one HSM or token (`choice.name`) or the token has no cluster.
-
     Args:
         replica: The HSM or token on which the objects were created.
     """

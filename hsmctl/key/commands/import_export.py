@@ -291,9 +291,8 @@ def export_key(
 def _trailing_cluster(choice: TokenChoice, words: Sequence[str]) -> str | None:
     """Return the cluster's id if the arguments are `KEY CLUSTER` rather than two keys; otherwise None.
 
-    That form needs exactly two words, and no cluster selected by an option. In `key export jwt orders`, `orders` is a
-    second key if a trial export of it succeeds, and otherwise a cluster if one has that name. The trial is skipped if
-    the word looks like a cluster id or repeats the first.
+    In `key export jwt orders`, `orders` is a second key if a trial export of it succeeds, and otherwise a cluster if
+    one has that name.
     """
     if choice.cluster is not None or len(words) != 2:
         return None

@@ -98,11 +98,6 @@ class KeyFilter:
     ) -> Matches:
         """Apply the filter to all objects of a token.
 
-        The text terms are tested first: by `selects` for a change, which searches ids and fingerprints only if a term
-        names their column, and otherwise by `keeps`, which searches every column. The conditions are then tested on the
-        remaining keys. A key is dropped silently if one is false, and with a warning if none is false but one is
-        unknown.
-
         Raises UsageError if a term names an unknown column, or owners on a token that has none.
 
         Raises Conflict if cloudhsm-cli is needed and cannot be used.
@@ -163,8 +158,7 @@ class KeyFilter:
     def _unknown_columns(self, key: Key) -> list[str]:
         """Return the name of a missing value that could exclude this key if it were known; empty if none.
 
-        That is the fingerprint if the filter names that column and the key has none (`key.material`). It can also be an
-        attribute: `!attributes:extractable` matches a key whose token does not report that attribute. Each unreported
+        For example, `!attributes:extractable` matches a key whose token does not report that attribute. Each unreported
         attribute is therefore assumed to be true in turn, to see whether the key would still be selected.
         """
         if key.material is None and self._filter.names_column(COLUMNS.index("fingerprint")):
@@ -180,9 +174,8 @@ class KeyFilter:
     ) -> Sequence[ReportedKey | None]:
         """Return cloudhsm-cli's report for each key, in order; all None if no term needs reports.
 
-        `reported` is used if the caller has already fetched the reports, and raises Conflict if that fetch failed (a
-        `Doubt`). Without it, cloudhsm-cli is run now. CloudHSM never shares a public key itself, so each counts as
-        shared like its private key (`with_sharing_of_pairs`).
+        CloudHSM never shares a public key itself, so each counts as shared like its private key
+        (`with_sharing_of_pairs`).
         """
         names = [condition.name for condition in self._conditions if condition.name in REPORTED]
         if not names:

@@ -136,9 +136,6 @@ def lint_document(listing: AllKeys, verdict: LintResult, on: str) -> KeyLint:
     """Build the output document of `key lint`.
 
     Args:
-        listing: The objects that were listed (`inventory`), the HSM or token that listed them (`replica`), and on a
-            cluster the crypto users whose keys they are (`scope`).
-        verdict: The violations, the unjudged keys, the waived findings, and a result for each rule.
         on: The value of --on for the suggested commands; empty if they need none.
     """
     uri = exact_uris(listing.inventory.keys)

@@ -257,10 +257,8 @@ def _show_list(
 ) -> int:
     """Print the list, and note on standard error whose keys it lacks, unless the output already says so.
 
-    A scope that is `complete` covers every key, and needs no note. One that `is_enough` lacks only keys that are not
-    required: those of kmsuser and of the users in the setting `count_only_users`. Its note just says so. If required
-    keys are lacking, the note suggests --all-users. If all users were asked for already, the table's last line or a
-    warning says what is missing.
+    A scope that `is_enough` lacks only keys that are not required: those of kmsuser and of the users in the setting
+    `count_only_users`.
     """
     session = choice.session
     code = session.show(view, document, warnings=warnings, code=code)
@@ -437,9 +435,8 @@ def _build_list(
 ) -> _ListResult:
     """List the keys, sort and filter them, and collect the warnings; shared by `key list` and `key find`.
 
-    A filter that names an owner lists the keys of all users, unless --crypto-user chose one. The reports of
-    cloudhsm-cli are fetched only for a cluster, and only if the output or the filter needs them. Keys that a sync check
-    knows to be missing are named in a warning; without any, the vaguer warnings from AWS's key counts are used.
+    Keys that a sync check knows to be missing are named in a warning; without any, the vaguer warnings from AWS's key
+    counts are used.
 
     Args:
         query: The terms of the filter; empty for all keys.

@@ -96,7 +96,6 @@ def choose_keys(
     Args:
         twin_of: By default a key-reference decides, which is all that cloudhsm-cli needs.
         with_alias: Also select the certificate whose label has named a key.
-        pair: Also select the other half of each pair.
     """
     if names and terms.strip():
         raise UsageError("cannot choose keys", "give key names or --filter, but not both", "leave one of them out")

@@ -1,9 +1,5 @@
 """Decides which cluster, HSM or token a key command works on, from --cluster, --on, --client and --crypto-user.
 
-`with_token_options` adds the options to a command and passes them as a `TokenChoice`. The command calls `replicas()` or
-`single_token()` on that, and gives the result to a service. The context managers of `TokenChoice` add explanations to
-the command's errors.
-
 A *replica* is one PKCS#11 token to open; several are tried in turn. There are three kinds:
 
 1. An *entry* is a token that is configured in the context (`context.tokens`). For example,
@@ -230,8 +226,6 @@ class TokenChoice:
 
         Without --on, the URI selects the token. With --on, the choice stays as it is, and the URI is only checked. It
         passes if it matches the selected entry, or if nothing shows that it means another token.
-
-        Raises UsageError if the URI matches only other entries, or has another label than the selected entry.
         """
         context = self.session.connection.context
         if not uri.names_token or self._means_any_cluster(uri):
@@ -253,10 +247,6 @@ class TokenChoice:
 
     def replicas(self, uri: Uri | None = None) -> tuple[Replica, ...]:
         """Return the replicas to read keys from, limited to --client and logging in as --crypto-user.
-
-        If --on or the URI names a token, HSM or cluster, they are its replicas. Otherwise they are those of
-        `_cli_only_replicas`, if any, or else of `key_replicas`: the replicas of --cluster, or without that option the
-        context's entries or the replicas of its only cluster.
 
         Raises Conflict if the named token does not exist.
 
@@ -289,9 +279,7 @@ class TokenChoice:
     def _means_any_cluster(self, uri: Uri) -> bool:
         """Return whether a URI selects nothing, because it has only the label that all clusters share.
 
-        For example, `pkcs11:token=hsm1;object=db` fits every cluster, so the other options must choose one. The label
-        does select a token, and the result is False, in each of three cases: in a lab, in a context with entries when
-        --cluster is not given, and when an entry matches the URI.
+        For example, `pkcs11:token=hsm1;object=db` fits every cluster, so the other options must choose one.
         """
         context = self.session.connection.context
         if (
@@ -305,20 +293,7 @@ class TokenChoice:
     def _find_replicas(self, name_or_uri: str) -> tuple[Replica, ...]:
         """Return the replicas of the token, HSM or cluster with this name or URI.
 
-        The first of these cases that applies decides:
-
-        1. In a lab, the name is looked up among its HSMs and entries. `NAME=ADDRESS`, which stands for a token that the
-        context does not list, skips this case.
-
-        2. An entry that is not a CloudHSM cluster, such as SoftHSM, is returned whatever --cluster says.
-
-        3. An entry that is a CloudHSM cluster must be among the replicas of --cluster, if that is given.
-
-        4. The name of a client host is refused, with a hint at --client.
-
-        5. A cluster's name or id (`is_id`) gives that cluster's replicas, unless --cluster names another.
-
-        6. Any other name must be that of one of the selected cluster's replicas.
+        `NAME=ADDRESS` stands for a token that the context does not list.
         """
         session = self.session
         context = session.connection.context
@@ -346,9 +321,7 @@ class TokenChoice:
     def _cli_only_replicas(self) -> tuple[Replica, ...]:
         """Return the cluster as reached through cloudhsm-cli alone, for a command that needs no PKCS#11 token.
 
-        The result is empty, so that the usual replicas apply, in three cases: the command needs a token; an entry or
-        the lab provides a token and --crypto-user does not ask for another login; or neither that option nor the
-        settings name a crypto user.
+        An empty result means that the usual replicas apply.
         """
         connection = self.session.connection
         context = connection.context
@@ -419,12 +392,7 @@ class TokenChoice:
 
 
 def token_name(context: Context, text: str) -> str:
-    """Return the name of the token or HSM, given by that name or by a PKCS#11 URI.
-
-    Raises:
-        UsageError: The URI is invalid or names no token.
-        Conflict: The context has no such token.
-    """
+    """Return the name of the token or HSM, given by that name or by a PKCS#11 URI."""
     if not text.startswith(SCHEME):
         return text
     uri = Uri.parse(text)

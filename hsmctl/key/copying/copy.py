@@ -125,8 +125,6 @@ class KeyCopy(Service):
     ) -> Plan:
         """Plan to copy keys and the public keys that belong to them.
 
-        Raises Conflict if no key was selected.
-
         Args:
             names: The keys to search for on the source. If empty, `choose` gets all keys.
             choose: Selects the keys to copy from those that were found.
@@ -283,9 +281,8 @@ class KeyCopy(Service):
     def _results_if_copied(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the results of an interrupted copy step if the copy exists, or None if it must be repeated.
 
-        Leftover transport keys are deleted from both tokens first. Somebody else may have created the object on the
-        target in the meantime. It is therefore changed only if nothing shows it to be another key, and deleted only if
-        it is known to be the same key.
+        Somebody else may have created the object on the target in the meantime. It is therefore changed only if nothing
+        shows it to be another key, and deleted only if it is known to be the same key.
         """
         key = key_of_inputs(step.inputs)
         for end in ("from", "to"):

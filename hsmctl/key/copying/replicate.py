@@ -112,12 +112,6 @@ class KeyReplication(Service):
         chose becomes a failed precondition, which stops the plan. When all keys are replicated, it is only left out
         with a warning.
 
-        The other preconditions are that both clusters have the same cluster certificate, that the client host reaches
-        all their HSMs, that no label conflicts, and that the needed users are on the clone or can be replicated. The
-        admin's login is checked only if a step replicates a user, or a key that the crypto user does not own.
-
-        Raises UsageError if source and clone are the same cluster.
-
         Raises Conflict if no key matches, or the client host is not configured for both clusters.
 
         Args:
@@ -221,12 +215,8 @@ class KeyReplication(Service):
         """Return a failed precondition for each label of `keys` that a partly missing key of the clone already has.
 
         A search by label can miss a key that is on only some HSMs, so the clone could end up with two keys of one name.
-        First the stored findings of earlier sync checks are searched for such a key (`label_conflicts`), except for
-        `keys` themselves. If they show none, the present listing is searched, except for the keys that the source has
-        too.
 
         Args:
-            keys: The keys that are to be replicated.
             on_clone: What cloudhsm-cli lists on the clone now, including at least the keys with these labels.
         """
         if route.allow_duplicate:
@@ -291,10 +281,7 @@ class KeyReplication(Service):
     def _replicate_keys(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Run a step that replicates a batch of keys, except those that every HSM of the clone has.
 
-        The clone may have changed since the plan was made, so it is first searched for the keys and their labels. If
-        that finds any key, the source is read too, and the keys are judged as in the plan.
-
-        Raises the error of the first failed precondition.
+        The clone may have changed since the plan was made, so it is first searched for the keys and their labels.
         """
         route = Replication.of(step.inputs)
         labels = {*map(bytes.fromhex, route.labels or ())}
@@ -429,18 +416,8 @@ class KeyReplication(Service):
     def _crypto_user_login(self, route: Replication, cluster_id: str) -> Login:
         """Return the login of the source's crypto user for the cluster `cluster_id`, which is the source or the clone.
 
-        With --crypto-user, that user logs in. Otherwise the settings decide. They can name a user and a password for a
-        cluster in two ways: in a *token entry*, which describes a PKCS#11 library that connects to the cluster, and in
-        the cluster's settings. Of several token entries with a user, the first counts.
-
-        The user is that of the source's token entry, or else that of the source's settings.
-
-        The password is this cluster's own if it has one for that user. That is the password of its token entry, or else
-        of its settings, provided that these read it from elsewhere than the source's settings do. If it has none, the
-        source's token entry is used, since a clone starts with its source's passwords. The last resort is this
-        cluster's settings.
-
-        Raises UsageError if the context names no crypto user.
+        The password is this cluster's own if it has one for that user. If it has none, the source's token entry is
+        used, since a clone starts with its source's passwords.
         """
         if route.crypto_user:
             return self.connection.logins.get(Replica.through_cli(cluster_id, route.crypto_user))

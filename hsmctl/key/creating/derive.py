@@ -51,8 +51,6 @@ class KeyDerive(Service):
     def agree(self, replicas: Sequence[Replica], name: KeyName, peer: Peer, *, seconds: float) -> bytes:
         """Return the raw ECDH secret shared with `peer`; no key derivation function is applied.
 
-        Raises UsageError if the other party's key uses another curve.
-
         Raises DeviceError if the token refused.
         """
 
@@ -76,8 +74,7 @@ class KeyDerive(Service):
         """Derive the secret on CloudHSM, where a derived key is always sensitive and cannot be read.
 
         The secret is wrapped with a temporary AES key whose value is generated here, and then unwrapped locally. Both
-        are created on the token under one temporary name, so the context must allow changes. Such keys that an earlier
-        run has left behind are deleted first.
+        are created on the token under one temporary name, so the context must allow changes.
         """
         self.connection.check_may_write()
         transport = self.use(TransportKeys)
@@ -97,10 +94,6 @@ class KeyDerive(Service):
         self, replicas: Sequence[Replica], name: KeyName, mechanism: Mechanism, size: int, *, seconds: float
     ) -> bytes:
         """Derive `size` bytes from a secret key by HKDF, and return them.
-
-        If the base key is sensitive, a return value in `_NOT_REVEALED` has three possible causes, which are tested in
-        this order: the token lacks the mechanism, the key lacks CKA_DERIVE, or the token will not reveal a secret that
-        comes from a sensitive key. Every other error is raised unchanged.
 
         Raises DeviceError if the token does not support HKDF, or refused.
         """
@@ -167,16 +160,12 @@ class KeyDerive(Service):
     ) -> Key:
         """Create a token key from a secret key by HKDF; its value is not revealed.
 
-        The request is first recorded in the journal, with the operator's --break-glass reason if there is one. If the
-        token gives the new key a permission that the template denies, that permission is removed, or else the key is
-        deleted.
+        If the token gives the new key a permission that the template denies, that permission is removed, or else the
+        key is deleted.
 
         Raises Conflict if the label or id is already in use, or such a permission cannot be removed.
 
         Raises DeviceError if the token does not support HKDF, or refused.
-
-        Args:
-            wanted: The new key's label, id and other attributes.
         """
         self.use(CloudHsmLimits).check(replicas, "derive the key", lambda hsm: hsm.mechanism_limit(mechanism))
         template = {

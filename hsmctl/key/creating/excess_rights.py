@@ -2,8 +2,7 @@
 
 *Rights* are the boolean attributes that allow something, such as sign or extractable. Tokens ignore parts of a
 template: NSS permits all uses of an unwrapped RSA key, and openCryptoki makes every unwrapped key extractable and not
-sensitive. The services that generate, import, unwrap or copy keys therefore pass each new key to
-`remove_excess_rights`.
+sensitive.
 """
 
 from __future__ import annotations

@@ -73,9 +73,7 @@ class NewKeys(Service):
     ) -> CreatedKeys:
         """Create a key on the first replica, and wait until all replicas list it, as `wait_for_replicas` does.
 
-        Unless `allow_duplicate` is set, the label and id must be free. The journal gets one entry before the request
-        and one after it. Two things are then awaited at once: that each replica lists the key, and that cloudhsm-cli
-        reports it on every HSM (`watch.ask`). A key that arrives late is no error; the result says so.
+        A key that arrives late is no error; the result says so.
 
         Raises UsageError if CloudHSM does not support such a key, and Denied if the context does not allow changes or
         the login was refused.
@@ -128,8 +126,8 @@ class NewKeys(Service):
         """Refuse a label or id that is in use, or that could not be checked; `token` is the first replica.
 
         Any ACTIVE HSM may have the label. In a lab each HSM can be opened by itself (`is_single_hsm`), so all are
-        searched, except those that cannot be read yet (`absent`). The stored sync checks are then consulted for keys
-        that went missing. If the HSMs cannot be read one by one, cloudhsm-cli asks them all.
+        searched, except those that cannot be read yet (`absent`). If the HSMs cannot be read one by one, cloudhsm-cli
+        asks them all.
         """
         first, *others = replicas
         namesakes = [(first, _find_namesakes(spec, KeySearch.for_token(token)))]
