@@ -33,11 +33,8 @@ class KeyLinter(Service):
         """Check the listed keys of a cluster or token against the rules, and apply the waivers.
 
         Args:
-            all_keys: The listing. `replica` is the HSM or PKCS#11 token that was listed, `inventory` has its keys,
-                `scope` says which crypto users' keys are included, and `gap` says which needed keys are missing.
             replicas: All HSMs or tokens on which the keys may have been created. They are not contacted; their names
                 select the records of the journal.
-            options: The operator's choices for the check.
         """
         origins = self.origins(all_keys.replica, [other.name for other in replicas])
         records = KeyRecords(
@@ -90,7 +87,6 @@ class KeyLinter(Service):
         them.
 
         Args:
-            replica: The HSM or token whose keys were listed.
             replica_names: The names of all HSMs or tokens on which the keys may have been created.
         """
         try:

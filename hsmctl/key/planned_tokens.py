@@ -97,8 +97,7 @@ class PlannedTokens(Service):
     ) -> Iterator[tuple[Replica, Token]]:
         """Open the token that the inputs of a step name, and check that it is still the planned one.
 
-        Each identity that the step has stored, exact or permanent, must equal that of the opened token. A step that has
-        stored neither is trusted by the token's name.
+        A step that has stored no identity is trusted by the token's name.
 
         Raises Conflict if the context has no such token, logs in as another user, or the name now means another token.
         """

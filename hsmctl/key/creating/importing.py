@@ -89,12 +89,6 @@ class KeyImportExport(Service):
     ) -> tuple[Key, ...]:
         """Import an object and its certificates, all or nothing; return them as the token lists them.
 
-        CloudHSM's limits and the context's permission to write are checked first; `break_glass` is the operator's
-        reason for changing a protected context, and goes into the journal. On the token, the certificates are stored,
-        then the public key if one is needed, and the object itself last. If the token refuses a later part, the nested
-        `with` blocks delete the earlier ones. `track_creation_request` records whether the key exists, or may exist
-        after an uncertain error.
-
         Raises UsageError if the requested attributes contradict each other.
 
         Raises Conflict if the label or id is already in use, or the token gives the key more rights than requested.
@@ -278,12 +272,7 @@ class KeyImportExport(Service):
     ) -> Key:
         """Wrap the key locally for a temporary key pair of the token, and unwrap it on the token.
 
-        The token creates an RSA pair. Locally, the key is wrapped with an AES key (`wrapped_key`), and the AES key is
-        encrypted for that pair with OAEP (`encrypted_aes_key`). The token unwraps the AES key, and with it the imported
-        key.
-
         Only cloudhsm-cli can set a quorum, so `NewKeyAccess` does the last unwrap with it if `access` has one.
-        Otherwise PKCS#11 does, with AES key wrap with padding under the token's own name for that mechanism.
         """
         facts = token.objects.describe()
         transport = self.use(TransportKeys)

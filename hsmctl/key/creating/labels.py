@@ -92,9 +92,7 @@ class LabelChecks(Service):
     ) -> tuple[Precondition, ...]:
         """Return a failed precondition for each label in `new` that an unrelated object has on any HSM.
 
-        `holders` and the stored sync checks come first. Without a conflict, cloudhsm-cli is asked, provided that the
-        token belongs to a cluster with a client host and `new` has a key with a label. If not every HSM could be asked,
-        the result is one precondition that is marked unknown.
+        If not every HSM could be asked, the result is one precondition that is marked unknown.
 
         Raises HsmctlError if the host has cloudhsm-cli and it gave no answer, or earlier checks cannot be read.
 
@@ -233,15 +231,11 @@ class LabelChecks(Service):
 
         The keys with the key-references `own` are those that get the labels, and do not count.
 
-        If cloudhsm-cli answers, each such key gives a failed precondition. Without one, the result is empty if the host
-        is connected to every HSM. Otherwise it is *unknown*: the plan may go on, but does not show the check as passed.
+        If the host is not connected to every HSM, a label that looks free is *unknown*: the plan may go on, but does
+        not show the check as passed.
 
-        If cloudhsm-cli never started (`connected_hsms` is None) and `_may_skip_cli` allows that, the result is unknown
-        too.
-
-        Any other error stops the command, with one exception. The Client SDK's key availability check refuses keys that
-        fewer than two HSMs (`NEEDED_HSMS`) have. So with fewer connected HSMs, a refused listing (Conflict) says
-        nothing about the label, and counts as an empty answer.
+        The Client SDK's key availability check refuses keys that fewer than two HSMs (`NEEDED_HSMS`) have. So with
+        fewer connected HSMs, a refused listing (Conflict) says nothing about the label, and counts as an empty answer.
         """
         labels = {key.label for key in keys}
         statement = f"label {list_names(sorted(map(text, labels)))} is free on every HSM"

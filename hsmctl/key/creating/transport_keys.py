@@ -4,8 +4,6 @@ All keys of one transfer share a `TransportName`, a random label and id. It is w
 exist, and keys are deleted only by such a name, so that no other key is ever deleted. A running command *claims* its
 name with a file lock. Unclaimed keys were left by a killed process, and are deleted at the start of the next copy or
 import on their token. The lock of another machine cannot be seen, so its keys are deleted only when they are old.
-
-The functions at the end translate wrapping mechanisms to each token's names and file formats.
 """
 
 from __future__ import annotations
@@ -211,13 +209,7 @@ def aes_key_wrap(facts: TokenFacts) -> Mechanism:
 def mechanism_for_token(facts: TokenFacts, mechanism: Mechanism) -> Mechanism:
     """Return the mechanism under the token's name for it; CloudHSM has names of its own.
 
-    AES key wrap with padding takes the first of its names that the token lists. Plain AES key wrap and AES-GCM take
-    CloudHSM's name if the token lists that. Any other mechanism is returned unchanged.
-
     Raises Conflict if the token lacks AES key wrap with RFC 5649 or PKCS#5 padding, or cannot wrap with AES-GCM.
-
-    Args:
-        facts: The token's description, with the mechanisms that it `offers`.
     """
     if mechanism.name == "AES_KEY_WRAP_PAD":
         return aes_key_wrap(facts)

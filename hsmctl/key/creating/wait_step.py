@@ -1,7 +1,6 @@
 """The plan step that waits until every HSM of a cluster lists the keys that a copy or rotation has created.
 
-CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail. `KeyCopy` and `KeyRotation` add the
-step with `replication_check`, and `ReplicationCheck` runs it.
+CloudHSM spreads a new key to the other HSMs by itself, but that can lag or fail.
 
 CloudHSM's library shows a whole cluster as one token, so a listing does not tell which HSMs have a key. For such a
 cluster, cloudhsm-cli is asked for the keys' coverage.
@@ -70,7 +69,6 @@ def replication_check(
     """Return the step that checks keys created on `target`; no step if that belongs to no cluster.
 
     Args:
-        cluster_id: The cluster of `target`, or None.
         needed_for: A later change that is safe only if every HSM has the keys, such as "disable the old key". With it,
             the step also fails if the coverage is unknown.
     """
@@ -101,12 +99,7 @@ class ReplicationCheck(Service):
     def _run(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Wait until every HSM lists the keys, and return where they were seen.
 
-        The keys are first listed where they were created, and then awaited on the cluster's other replicas.
-        `missing_on` names those that did not list them in time or could not be read.
-
-        The coverage is judged next. It is None if the HSMs are read one by one, so that the listings suffice. Otherwise
-        `coverage.everywhere` is True (the step passes), False (it fails), or None for unknown, as without a client
-        host. Unknown coverage fails the step only if a later change depends on it (`needed_for`).
+        The coverage is None if the HSMs are read one by one, so that the listings suffice.
 
         Raises Conflict if the HSM on which the keys were created does not list them.
 

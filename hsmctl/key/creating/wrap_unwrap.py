@@ -232,12 +232,7 @@ class KeyWrapping(Service):
             return key
 
         def create(replica: Replica, token: Token, unwrapping: Key, mechanism: Mechanism) -> Key:
-            """Unwrap the key, and remove any right that the token gave it against the template.
-
-            A key that is to need approvals (`has_quorum`) is unwrapped with cloudhsm-cli, through `NewKeyAccess`, and
-            any other through PKCS#11. `track_creation_request` notes whether the key may exist if the request fails or
-            is interrupted.
-            """
+            """Unwrap the key, and remove any right that the token gave it against the template."""
             if wanted.access.has_quorum:
                 access = self.use(NewKeyAccess)
                 with track_creation_request(wanted.label):
@@ -261,8 +256,7 @@ class KeyWrapping(Service):
             """Check the name and the unwrapping key, write the journal, and create the key.
 
             `unpadded_length` is known only for a secret key that is unwrapped with AES key wrap without padding. Any
-            padding that the sender added would then become part of the key, so that is checked first. `measured` is the
-            new key with its size and check value, which SoftHSM does not list.
+            padding that the sender added would then become part of the key, so that is checked first.
             """
             # Which public key belongs to a wrapped key shows only afterwards, in `accept`.
             self.use(LabelChecks).check_new(replica, token, wanted, object_class, lambda _: True)

@@ -1,8 +1,7 @@
 """Reads what only cloudhsm-cli knows about a cluster's keys: key references, owners, sharing and quorums.
 
-The services that change, share or list keys use this file to match cloudhsm-cli's reports to PKCS#11 keys. PKCS#11
-shows no key reference, so they are matched by `Identity` (class, id and label). `Reports` maps each identity to the
-reports that have it.
+PKCS#11 shows no key reference, so they are matched by `Identity` (class, id and label). `Reports` maps each identity to
+the reports that have it.
 
 If that is ambiguous, the key's *fingerprint* (`Material`) decides: its CKA_CHECK_VALUE, or the SHA-256 of its public
 values.
@@ -89,9 +88,6 @@ class ClusterKeys(Service):
         """Raise `error` again with a better explanation if the named key has a quorum; otherwise return.
 
         If the key or its report cannot be read, this returns too, so that the caller raises the original error.
-
-        Args:
-            error: The refusal of the PKCS#11 library, which may be due to a quorum.
         """
         if not replicas or not replicas[0].cluster_id:
             return

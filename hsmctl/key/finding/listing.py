@@ -40,8 +40,7 @@ class Keys(Service):
     def list(self, replicas: Sequence[Replica], *, seconds: float, skip_unreadable: bool = False) -> ReplicaListing:
         """List the keys of the first replica that answers; PKCS#11 shows a cluster as one token.
 
-        Each replica gets half of the remaining time, so that one that hangs does not use all of it. Any certificates in
-        a cluster's listing are also recorded for `hsmctl status`.
+        Each replica gets half of the remaining time, so that one that hangs does not use all of it.
 
         Raises Denied if a replica refused the login; the PIN is not tried on another. If no replica answered, the last
         one's error is raised.

@@ -55,9 +55,7 @@ def known_public_key(token: Token, key: Key) -> bytes:
 def public_key_of(token: Token, key: Key) -> bytes:
     """Return the public key of an object, if necessary by making a test signature.
 
-    The object's own values and its unique id are tried first, because they need no use of the key. Then a key that may
-    sign makes one test signature, which is verified with each possible public key. A key that may not sign gets the
-    public key object with the same public value or check value.
+    The object's own values and its unique id are tried first, because they need no use of the key.
 
     Raises Conflict if the public key is not on the token.
     """

@@ -62,9 +62,7 @@ class CertificateChain:
         A chain that ends before a root is a fault only if an unused certificate has the missing issuer's name, but did
         not sign. The validity period of the first certificate is not checked.
 
-        Each issuer must be valid at `now`, must not have signed the certificate below it with MD5 or SHA-1, and must be
-        a CA whose key usage, if any, allows signing certificates. A root of X.509 version 1 counts as a CA, because
-        that version has no extensions. Finally, the issuers below it plus `new_levels` must not exceed its path length.
+        A root of X.509 version 1 counts as a CA, because that version has no extensions.
 
         Args:
             new_levels: The CA levels to add for the path length check: 1 if the first certificate is about to issue a

@@ -1,8 +1,6 @@
 """Checks a certificate signing request, and builds its certificate (RFC 5280), for `key issue`.
 
-`CertificateIssuer` creates a `CheckedRequest` from the file and a `CertificateOrder`, which holds the operator's
-purposes, names and validity. It then calls `issue` with a function that signs with the CA's key on a token. Everything
-is checked before that key is used.
+Everything is checked before the CA's key is used.
 """
 
 from __future__ import annotations
@@ -70,7 +68,6 @@ class CheckedRequest:
 
         Args:
             chain: The CA's certificate, followed by any others that the operator gave, as DER.
-            sign: Signs with the CA's private key on the token.
             stored_issuers: Further issuers from the token that complete the chain. The operator has not named them, and
                 they may be outdated.
         """

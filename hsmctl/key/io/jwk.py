@@ -183,8 +183,6 @@ def write_jwk(public: PublicKey) -> dict[str, str]:
 def jwk_with_metadata(public: PublicKey, algorithm: str, *, signs: bool) -> dict[str, str]:
     """Convert a public key to a JSON Web Key with `use`, `alg`, and its thumbprint (RFC 7638) as `kid`.
 
-    Raises UsageError if JWK does not define the key's curve, or the algorithm does not fit the key's type.
-
     Args:
         algorithm: The value of `alg`; empty for the default.
         signs: Whether the default should be a signature algorithm rather than one for encryption.

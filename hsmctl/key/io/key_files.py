@@ -1,9 +1,5 @@
 """Converts between key files and PKCS#11 attributes, with `cryptography`.
 
-`KeyFormats` is what the key commands and services call. It parses a file into an `Imported`, which holds a PKCS#11
-template, and encodes a token's public values for export. It also has the few local cryptographic steps that imports and
-signatures need.
-
 `kind` is the value of --kind: "auto", a key type from `_LENGTHS`, or an object to select from `_CONTENTS`. Nothing is
 guessed: raw bytes are read as a key only if `kind` names its type.
 """
@@ -66,8 +62,6 @@ class KeyFormats:
     ) -> Imported:
         """Parse the only key or certificate in a file, or the only one of this `kind`.
 
-        A JSON file is read as a JWK. If `kind` is a key type, the file is read as plain bytes if it has no known
-        format, or if `encoding` is given. Otherwise PKCS#12 keystores are opened and the one matching object is taken.
         With `kind` "auto", a private key is returned together with its certificates.
 
         Raises UsageError if the file holds something else or several objects, or the passphrase is wrong.
@@ -151,8 +145,6 @@ class KeyFormats:
 
     def raw_signature(self, der: bytes, size: int = 0) -> bytes:
         """Convert an ECDSA signature from ASN.1 to r and s, one after the other.
-
-        Raises UsageError if the data is not such a signature.
 
         Args:
             size: The length of each number in bytes; 0 for the length of the longer one.

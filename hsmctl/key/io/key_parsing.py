@@ -1,8 +1,8 @@
 """Converts single keys and certificates to the PKCS#11 templates with which a token creates them.
 
-`key_files.py` and `jwk.py` call this with raw bytes, DER, or key objects of `cryptography`. Each function returns an
-`Imported`: the template, a description (`says`), and for a secret the bytes to wrap if the token refuses plain values
-(`wrapped_form`). The numbers in `class` are PKCS#11's: 1 certificate, 2 public, 3 private and 4 secret key.
+Each function returns an `Imported`: the template, a description (`says`), and for a secret the bytes to wrap if the
+token refuses plain values (`wrapped_form`). The numbers in `class` are PKCS#11's: 1 certificate, 2 public, 3 private
+and 4 secret key.
 """
 
 from __future__ import annotations

@@ -151,8 +151,6 @@ def ml_dsa_public_key(value: bytes) -> bytes:
     """Return the SubjectPublicKeyInfo (RFC 9881) for the CKA_VALUE of a public ML-DSA key.
 
     The value may be the raw key or already a SubjectPublicKeyInfo.
-
-    Raises UsageError if its length is none of those in FIPS 204.
     """
     from asn1crypto import core
 

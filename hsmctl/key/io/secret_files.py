@@ -50,24 +50,10 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
     """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous.
 
     The text is decoded as hex, or else as base64. Hex, and base64 that ends in "=", count as *clearly encoded*, because
-    a password rarely looks like that. The first case that applies decides. The examples are for AES, with 16, 24 or 32
-    bytes.
-
-    1. The decoded length is one of `lengths`, and the text is clearly encoded or has no allowed length itself: the
-    decoded bytes are the key. So 32 hex digits give a key of 16 bytes. With empty `lengths` this never applies.
-
-    2. Neither the decoded bytes nor the text have an allowed length: refused.
-
-    3. The text could be the key, but could also encode one: refused. 32 letters, for example, are also base64 for 24
-    bytes. A decoded value of any length from 16 bytes on counts too, with or without padding.
-
-    4. The file has white space or a byte-order mark around the text, which may or may not belong to the key: refused.
-
-    5. Otherwise the file's bytes are the key.
+    a password rarely looks like that. For AES, 32 hex digits thus give a key of 16 bytes, but 32 letters are refused:
+    they are also base64 for 24 bytes.
 
     Args:
-        data: The file's bytes.
-        text: The same content as text, stripped.
         lengths: The lengths that the key's type allows; empty for any.
     """
     encoding = "hex"

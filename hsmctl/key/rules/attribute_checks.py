@@ -177,10 +177,7 @@ def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> B
     """Return the violation for conflicting uses, with advice on moving one use of each pair to a new key.
 
     A secret key keeps decrypt and unwrap, to read what it has protected. A private key keeps sign, because certificates
-    refer to it. The other uses are surplus. `PURPOSE_WORDS` gives the value of `key generate --for` that covers a use;
-    the new key is for data if any surplus use is, and else for the first one's purpose.
-
-    The result also has the first surplus use, and in `stops` what no longer works once those uses are turned off.
+    refer to it. The other uses are surplus.
     """
     kept_uses = {"sign"} if key.identity.object_class is ObjectClass.PRIVATE else {"decrypt", "unwrap"}
     surplus_uses = list(dict.fromkeys(use for pair in pairs for use in pair if use not in kept_uses))

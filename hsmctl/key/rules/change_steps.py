@@ -228,9 +228,6 @@ def change_step(key: Key, token: ChangedToken, wanted: Mapping[str, bool | bytes
     """Return a step that changes an object's attributes; `why` is `disable`, `enable` or empty.
 
     Each new value is stored under `set:NAME`: a label or an id in hex, a flag as `True` or `False`.
-
-    Args:
-        says: The step's description for the operator.
     """
     change = ChangeInputs(place=token.identity, why=why, uses=tuple(sorted(key.attributes & {*USES})))
     inputs = {**key_inputs(key), **token.inputs, **change.stored(), **_search_inputs(key)}
@@ -298,9 +295,6 @@ DISABLING_RECORDS = ("key-disabled", "key-enabled", "key-renamed")
 
 def disabled_keys(records: Iterable[Mapping[str, Any]], token: str) -> Callable[[Key], Disabled | None]:
     """Return a function that finds the journal's record of disabling a key on `token`, or None.
-
-    The records are replayed in order. `key-disabled` marks a key, and `key-enabled` removes the mark. `key-renamed`
-    copies the mark to the new name, and drops any that an earlier key of that name has left.
 
     Args:
         records: Each has its `kind`, the fields of `key_inputs`, and the token in `place`. `key-disabled` adds the time

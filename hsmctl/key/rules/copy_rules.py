@@ -1,11 +1,9 @@
 """Decides whether keys may be copied from one token to another, and builds the plan steps of `key copy`.
 
-`KeyCopy` reads both tokens, the *ends* of the copy, and puts the preconditions that the `check_*` functions return into
-its plan. Except for `check_direction`, they return only failures.
+The two tokens are the *ends* of the copy. Except for `check_direction`, the `check_*` functions return only failures.
 
-The last functions serve the running copy. `copy_template` gives the template of the new object. Copy and original are
-compared by their fingerprints (`material`), or by their *proofs*: the results of using each key on the same random
-challenge.
+Copy and original are compared by their fingerprints (`material`), or by their *proofs*: the results of using each key
+on the same random challenge.
 """
 
 from __future__ import annotations
@@ -119,10 +117,7 @@ def check_direction(
 ) -> tuple[Precondition, ...]:
     """Return the three preconditions about the two tokens.
 
-    First, they must differ. They are the same if serial number and cluster are equal; for a token that has neither, the
-    addresses must be equal too. Second, HSM keys must not go to a software token or a lab. Third, the context must
-    identify the target, so that keys do not reach another token by mistake: the target belongs to a cluster, or it
-    reports the serial number that is configured for it.
+    The context must identify the target, so that keys do not reach another token by mistake.
     """
     target_facts = target_content.facts
     to_software = is_software(target_facts) or target_facts.is_lab
@@ -288,15 +283,7 @@ def check_cloudhsm_takes(selected: Sequence[Key], target: CloudHsmToken | None) 
 
 
 def copy_template(original: Key, *, to_cloudhsm: bool = False) -> dict[str, bool | int | bytes]:
-    """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED.
-
-    Uses are attributes such as sign and decrypt. Restrictions are those such as wrap_with_trusted=True and
-    modifiable=False. A private or secret key is always sensitive and private. A certificate gets only its class (1,
-    CKO_CERTIFICATE), its type (0, X.509), its label and its id.
-
-    Args:
-        to_cloudhsm: Whether to adapt the template to what CloudHSM accepts.
-    """
+    """Return the template of a copy: exactly the uses and restrictions of the original, but never CKA_TRUSTED."""
     identity = original.identity
     if identity.object_class is ObjectClass.CERTIFICATE:
         return {"class": 1, "certificate_type": 0, "label": identity.label, "id": identity.key_id}

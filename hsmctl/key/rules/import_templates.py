@@ -58,9 +58,7 @@ class ImportOptions:
 def import_attributes(kind: KeyKind, object_class: ObjectClass, wanted: ImportOptions) -> dict[str, bool | int | bytes]:
     """Return the attributes that the options give a key: label, id, uses and protections.
 
-    Every use starts as false. A secret or private key is private and sensitive, and extractable only on request. The
-    uses of --for and the values of --attr then override these. Without --for, the key gets the default uses of its
-    type, unless --attr names a use.
+    Without --for, the key gets the default uses of its type, unless --attr names a use.
 
     Raises UsageError if the requested attributes contradict each other, or such an object cannot have them.
     """

@@ -1,10 +1,6 @@
 """Rules for the labels of new and renamed keys.
 
-`label_conflicts` refuses a label that an unrelated object has.
-
-A *missing key* exists on only some HSMs, so a PKCS#11 listing may not show it, but its label must not be reused. The
-label checks of the key services get their failed preconditions for that case from here. `public_label_like` derives the
-label of a new public key for `key rotate`.
+A *missing key* exists on only some HSMs, so a PKCS#11 listing may not show it, but its label must not be reused.
 """
 
 from __future__ import annotations

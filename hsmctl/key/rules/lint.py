@@ -1,8 +1,7 @@
 """Runs the rules of `key lint` on a list of keys, and collects the results.
 
-`KeyLinter` calls `judge` with the keys, the options, and the `KeyRecords` that a listing lacks. A key is *unjudged* if
-data for a rule is missing. A *gap* means that some keys could not be listed at all. A rule with unjudged keys or a gap
-never counts as passed.
+A key is *unjudged* if data for a rule is missing. A *gap* means that some keys could not be listed at all. A rule with
+unjudged keys or a gap never counts as passed.
 """
 
 from __future__ import annotations
@@ -128,11 +127,7 @@ class LintResult:
 def judge(keys: Sequence[Key], options: LintOptions, records: KeyRecords) -> LintResult:
     """Check the keys against the selected rules.
 
-    Attributes that PKCS#11 left unknown are first filled in from cloudhsm-cli's reports. Each rule is then checked on
-    the keys of the object classes that it covers.
-
-    Every selected rule gets a `RuleResult`. One that does not apply to this token (`records.beyond`) has only the
-    reason. Every other one gets `records.gap`, since keys that were not listed could violate any rule.
+    Every rule that applies gets `records.gap`, since keys that were not listed could violate any rule.
     """
     if not isinstance(records.reports, Doubt):
         keys = [with_reported_attributes(key, records.reports) for key in keys]

@@ -1,8 +1,7 @@
 """Decides which keys and users a clone of a cluster lacks, and what prevents replicating them.
 
-`KeyReplication` reads both clusters with cloudhsm-cli into `ClusterContent`, and puts the preconditions from here into
-the plan of `key copy --replicate`. A key has the same key reference on a cluster and its clones, and a key that the
-clone holds is never replaced. See the user guide on key replicate and user replicate.
+A key has the same key reference on a cluster and its clones, and a key that the clone holds is never replaced. See the
+user guide on key replicate and user replicate.
 """
 
 from __future__ import annotations
@@ -56,9 +55,6 @@ def key_name(key: ReportedKey) -> str:
 def chosen_keys(keys: Sequence[ReportedKey], choose: Callable[[Sequence[Key]], Sequence[Key]]) -> list[ReportedKey]:
     """Return the reports of the keys that `choose` selects, and of the public keys that belong to them.
 
-    A public key belongs to a selected private key if it has the same type, check value and owners. A private key
-    without a check value brings no public key along.
-
     Args:
         choose: Applies the operator's selection. It takes PKCS#11 `Key`s, so the reports are converted for it.
     """
@@ -99,9 +95,7 @@ def obstacles(
 ) -> dict[str, Precondition]:
     """Return a failed precondition for each of `keys` that cannot be replicated, by key reference.
 
-    There are three obstacles: one cluster's HSMs disagree about the key, its attributes or its sharing; the clone has
-    the key's reference with other properties; or an unrelated key has its label on the clone, as the old key does
-    after a rotation. A label that the same keys share on the source is no obstacle, because a clone mirrors its source.
+    A label that the same keys share on the source is no obstacle, because a clone mirrors its source.
     """
     holders: dict[str, list[Key]] = {}
     for holder in clone.keys.values():
@@ -220,9 +214,6 @@ def check_reached(content: ClusterContent, *, is_source: bool = False) -> Precon
 
 def check_users(needed: Sequence[str], source: ClusterContent, clone: ClusterContent) -> Iterator[Precondition]:
     """Yield failed preconditions for whatever keeps the `needed` crypto users from being on every HSM of the clone.
-
-    A user that the clone has is judged there, and must be a crypto user on every HSM. Any other is judged on the
-    source, where the HSMs must also agree on its lock, MFA and quorum state, because it is to be replicated.
 
     No user can be replicated from a newer HSM type to hsm1.medium, or to a clone whose user changes need approvals or
     whose HSMs disagree about that.

@@ -56,9 +56,7 @@ def excess_rights(key: Key, wanted: Mapping[str, object]) -> dict[str, bool]:
 def rights_of_spec(spec: KeySpec, object_class: ObjectClass) -> dict[str, bool]:
     """Return the attributes that the object of this class should have when `spec` is generated.
 
-    `spec` describes the key to generate. Its `attributes` has the wanted values under "secret", "private" and "public",
-    and any use that it does not list is off. If it is None, the token chooses the uses, and only the protections of a
-    secret or private key are returned.
+    If `spec.attributes` is None, the token chooses the uses, so only the protections are returned.
     """
     protections = {"private": True, "sensitive": True, "extractable": spec.extractable}
     rights = {} if object_class is ObjectClass.PUBLIC else protections

@@ -1,7 +1,5 @@
 """The preconditions for sharing and unsharing a key of a cluster, and for other changes that need its owner.
 
-The key services pass cloudhsm-cli's reports of keys and users, and put the results into their plans.
-
 See the user guide, cloudhsm_cli-key-share and key-quorum-auth-chsm-cli.
 """
 
@@ -135,9 +133,7 @@ def owner_checks(keys: Iterable[ReportedKey | None], user: str) -> tuple[Precond
 def key_checks(key: ReportedKey, owner: str, wanted: SharingWanted, users: Sequence[HsmUser]) -> list[Precondition]:
     """Return the preconditions for changing who shares a key.
 
-    The key must belong to `owner` and be on every HSM, and sharing must not exceed `MOST_USERS`. Its manage quorum must
-    be known; it is None if the HSMs disagree. Approvals are required only if something is left to change. Of these
-    requirements, only the bundle file is also listed when it is met.
+    The key's manage quorum is None if the HSMs disagree. Approvals are required only if something is left to change.
 
     Args:
         owner: The user who logs in.
@@ -231,10 +227,6 @@ def _failed_precondition(what: str, problem: str, why: str, fix: str, group: str
     """Return a precondition that does not hold according to what the HSMs report.
 
     Args:
-        what: The requirement, as a sentence that should be true.
-        problem: What is wrong, as the headline of the error.
-        why: What the check found.
-        fix: The next step for the operator.
         group: The problem without the key's name. A long plan shows it once for all keys that have it.
     """
     return Precondition(what=what, problem=problem, holds=False, grade=Grade.REPORTED, why=why, fix=fix, group=group)

@@ -1,7 +1,6 @@
 """Creates CSRs and certificates with keys on a token, and finds, lists and exports stored certificates.
 
-`key csr`, `key selfsign` and `key cert` call this service, and so does cluster initialization if the CA key is on a
-token. The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
+The public methods take `replicas`, the HSMs or tokens to try in turn, and `seconds`, the time limit.
 
 In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
 """
@@ -184,8 +183,6 @@ class KeyCertificates(Service):
 
         Of several, as after a renewal, those whose validity has started are preferred, and then the one that expires
         last.
-
-        Raises Conflict if every certificate belongs to another key.
         """
         public = own_public_key(token, key, [certificate.public_key for certificate in certificates])
         if not public:
@@ -203,8 +200,6 @@ class KeyCertificates(Service):
         self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE"
     ) -> list[Imported]:
         """Return the certificates on the token that belong to `key`.
-
-        A certificate that cannot be parsed is left out. Raises UsageError if that leaves none.
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """

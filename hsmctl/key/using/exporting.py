@@ -1,8 +1,7 @@
 """Exports what is not secret: public keys, certificates, JSON Web Keys, and references to private keys.
 
-`key export` calls this service and writes the result. The name of a private key gives its public key; secret keys are
-refused. The public methods take `replicas`, the HSMs or tokens to try in turn, and also return the first named object,
-for the command's output.
+The name of a private key gives its public key; secret keys are refused. The public methods take `replicas`, the HSMs or
+tokens to try in turn, and also return the first named object, for the command's output.
 """
 
 from __future__ import annotations
@@ -92,8 +91,7 @@ class KeyExport(Service):
         """Return a private key, and the file by which CloudHSM's OpenSSL engine and provider find it.
 
         The file holds no secret, and cloudhsm-cli writes it. That tool addresses a key by its own key reference, so the
-        key is first found through PKCS#11, and then matched with the keys that cloudhsm-cli lists (`reports`). RSA and
-        ECDSA keys use its encoding `reference-pem`, and all others, such as Ed25519, `cloudhsm-reference-pem`.
+        key is first found through PKCS#11, and then matched with the keys that cloudhsm-cli lists (`reports`).
 
         Raises Conflict if the token is no cluster, or cloudhsm-cli does not list the key exactly once.
         """

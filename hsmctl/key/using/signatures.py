@@ -107,9 +107,8 @@ class KeySignatures(Service):
     ) -> tuple[Signing, str | None]:
         """Return the method, and why a signature is not valid for the data, or None. It may be hex or base64 text.
 
-        A signature of the wrong length is rejected without verifying it. For RSA, the public key also reveals the
-        padding and hash with which the signature was made (`forms`). With `options.salt` set to "auto", the PSS salt
-        length is taken from there.
+        For RSA, the public key also reveals the padding and hash with which the signature was made (`forms`). With
+        `options.salt` set to "auto", the PSS salt length is taken from there.
 
         If verification fails, the forms tell the causes apart. If none is the expected one, the signer used other
         options. If one is, key and options are right, so the data differs. Without forms, the cause cannot be narrowed
@@ -160,8 +159,8 @@ def _is_valid(token: Token, key: Key, signing: Signing, token_input: bytes | Ite
 def _raw_signature(key: Key, signing: Signing, signature: bytes, *, der: bool) -> bytes | None:
     """Return the signature as the token takes it; None if it is damaged.
 
-    Only ECDSA signatures are converted, because the token takes r and s one after the other. Without `der`, a signature
-    of exactly that length is taken as raw. Any other is parsed as ASN.1, so ASN.1 is also recognized without `der`.
+    Only ECDSA signatures are converted, because the token takes r and s one after the other. ASN.1 is also recognized
+    without `der`.
 
     Raises UsageError if --der was given for a signature that is evidently raw.
     """
@@ -183,9 +182,9 @@ def _token_input(
 ) -> bytes | Iterator[bytes]:
     """Return the input for the token: the digest, the whole data, or for a large MAC an iterator of chunks.
 
-    RSA and ECDSA get a digest. For EdDSA and MACs the token needs the data itself (`token_hashes`), which is read whole
-    if it has a known size limit. Otherwise it is streamed, unless there is only one chunk: a single piece is preferred,
-    because every token supports that.
+    For EdDSA and MACs the token needs the data itself (`token_hashes`), which is read whole if it has a known size
+    limit. Otherwise it is streamed, unless there is only one chunk: a single piece is preferred, because every token
+    supports that.
 
     Raises UsageError if the data is too long for the algorithm or the token.
     """

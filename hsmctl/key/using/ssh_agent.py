@@ -1,8 +1,7 @@
 """Signs the requests of SSH clients with keys that stay on their token, for `key ssh-agent`.
 
-The command gets an `SshSigner` from `SshAgents`, and passes it each parsed sign request. The signer keeps one login
-open for the agent's lifetime, logs in again after a lost connection, and verifies every signature with the public key
-that it offers.
+The signer keeps one login open for the agent's lifetime, logs in again after a lost connection, and verifies every
+signature with the public key that it offers.
 """
 
 from __future__ import annotations
