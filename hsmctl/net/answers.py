@@ -115,9 +115,7 @@ class CollectedAnswers:
     ) -> None:
         """Send the queries of one round to all accounts in parallel, and store the responses.
 
-        Each account is asked only for the objects that it was not asked for in an earlier round. A query that another
-        snapshot has already sent is answered from the shared cache. A query that fails or times out is stored as a
-        `NetworkFailure`. Only successful responses are added to the shared cache.
+        A query that fails or times out is stored as a `NetworkFailure`.
 
         Args:
             needed: All objects that this round needs, including those of earlier rounds.
@@ -261,10 +259,8 @@ def ask_ahead(connection: Connection, objects: set[NeededObject]) -> None:
 def _build_queries(new_objects: set[NeededObject], needed: set[NeededObject], account: str) -> Iterator[NetworkQuery]:
     """Yield as few queries as possible for the objects that an account was not asked for yet.
 
-    Objects with the same kind, region and filter type share one query with all their filter values. An empty value, as
-    with the filter type `ALL`, adds nothing. There are two exceptions. A kind in `READ_ONE_BY_ONE` gets one query for
-    each value. `BETWEEN_VPCS` finds only the peerings that have both ends among the given VPCs, so its query repeats
-    the VPCs of earlier rounds.
+    `BETWEEN_VPCS` finds only the peerings that have both ends among the given VPCs, so its query repeats the VPCs of
+    earlier rounds.
 
     Args:
         needed: All objects of this round, including those that were requested earlier.

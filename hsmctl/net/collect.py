@@ -250,9 +250,9 @@ def _has_fix_to_try(collection: Collection) -> bool:
 def _read_all(answers: CollectedAnswers, ends: Endpoints, context: Context) -> dict[str, str]:
     """Send rounds of queries until the responses refer to nothing new; return the doubts of `PlaceSearch`.
 
-    An object is *fully requested* once all those accounts have been asked. For example, a response can reveal that a
-    subnet which was requested at home belongs to another account; the next round then asks there. The loop ends when
-    all needed objects are fully requested, whether or not the requests succeeded.
+    An object is *fully requested* once all accounts that may have it were asked, whether or not the requests succeeded.
+    For example, a response can reveal that a subnet which was requested at home belongs to another account; the next
+    round then asks there.
     """
     client_ids = {name for client in ends.clients for name in (client.name, client.vpc_id)}
     answers.take_early_answers(client_objects(ends.clients, ends.region))

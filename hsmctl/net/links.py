@@ -53,9 +53,8 @@ def advice_on_links(
 def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:
     """Return the links of each client by its id or address; `pairs` is the analysis of the inquiry.
 
-    A link that leads to several HSMs is listed once, by its `name`: its AWS id, and for a VPN tunnel also its outside
-    address. If it is unusable for any HSM, because it is down or lacks a route, that version is kept, preferably one
-    from which nothing takes over.
+    If it is unusable for any HSM, because it is down or lacks a route, that version is kept, preferably one from which
+    nothing takes over.
     """
     links_by_client = {}
     for client in inquiry.clients:
@@ -98,8 +97,7 @@ def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
     """Yield the VPN tunnels and Direct Connect interfaces between an on-premises client and the HSMs.
 
     `client.families` has the IP version of a client that is an address or a range. It is empty for a client named by an
-    AWS id, which is never on premises. `split_client` cuts a range into the parts whose routes differ, and a part is on
-    premises if no known VPC contains it. Only one HSM of each subnet is checked, because they share a route table.
+    AWS id, which is never on premises. Only one HSM of each subnet is checked, because they share a route table.
     """
     snapshot = inquiry.snapshot
     for family in client.families:

@@ -145,15 +145,7 @@ class _Round:
         self._follow_translations(client, hsm)
 
     def _follow_between(self, client: Client, family: int) -> None:
-        """Follow the paths from every HSM to the client and back.
-
-        What is asked for depends on how much is known about each part of the client. If it was not found, it is
-        searched for in other regions. If it is an address without a known interface, the interfaces of its subnet are
-        read first.
-
-        If its subnet is known, both directions are followed. If only its VPC is known, that VPC is asked for and the
-        reply is followed. Otherwise it is outside AWS, unless it is a part of a range that the HSM's VPC leaves unused.
-        """
+        """Follow the paths from every HSM to the client and back."""
         for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
                 client_end = locate_client(self._snapshot, client_part, family, hsm).endpoint
@@ -402,9 +394,6 @@ class _Round:
     def _follow_peering(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         """Ask for a peering, and for the VPC behind it if the destination may be there.
 
-        If the peering leads to another VPC than the destination's, ask what else connects the two. The VPC behind it is
-        needed only while the destination's subnet is unknown, and only if the VPC's prefixes contain its address.
-
         Return True only if more data must be read first. A destination with a known subnet thus gives False even if the
         peering reaches it, which is harmless: the result is used only for a client outside the known VPCs.
         """
@@ -521,10 +510,6 @@ class _Round:
     def _follow_attachment(self, hop: Attachment, destination: Endpoint, region: str) -> bool:
         """Leave a transit gateway through the attachment `hop`.
 
-        A VPC attachment leads into that VPC. A VPN or Direct Connect attachment (`SITE_KINDS`) reaches the destination
-        only if that is on premises. A peering leads to the next gateway, whose region and data are read first. Anything
-        else is a dead end.
-
         If the client's own side cannot be read, its requests are also followed from this attachment to the HSMs.
         """
         if self._is_last_visible_hop(hop, destination):
@@ -544,9 +529,7 @@ class _Round:
     def _is_last_visible_hop(self, hop: Attachment, destination: Endpoint) -> bool:
         """Return whether the client's VPC or gateway is one that another account hides behind this attachment.
 
-        The client's requests can then be followed only from this attachment on. For a peering, that is so if the client
-        is in no known VPC and the far gateway belongs to an account that was not read (`hidden_owner`). Otherwise the
-        attachment must be that of the client's VPC, which no account that was read can see into (`hidden_vpc`).
+        The client's requests can then be followed only from this attachment on.
         """
         if hop.kind in PEERINGS:
             return not destination.vpc_id and bool(self._snapshot.accounts.hidden_owner(hop.resource_id))

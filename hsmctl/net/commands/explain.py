@@ -1,11 +1,6 @@
 """`net explain`: show which clients can reach which HSMs, and where and why a path is blocked.
 
-The command analyzes a snapshot of the AWS network configuration and sends no packets. `load_inquiry` reads the snapshot
-from AWS or a file, together with the clients, HSMs and ports to check. `explained` analyzes that into a `NetReport`,
-and `document` converts the report to what is printed.
-
-The text output draws one path for each cause of failure, with its fix; `_monitoring_result` serves monitoring formats
-such as Nagios.
+The command analyzes a snapshot of the AWS network configuration and sends no packets.
 """
 
 from __future__ import annotations
@@ -138,12 +133,7 @@ def document(report: NetReport, names: Mapping[str, str]) -> NetExplained:
 
 
 def _lines(document: NetExplained, page: Page) -> Iterator[str]:
-    """Yield the text output.
-
-    If all pairs are reachable, that is one sentence and any remarks. Otherwise it is the verdict, a table of the pairs
-    if there are several causes, and one drawn path for each cause. `-o wide` always has the table, and draws every
-    pair.
-    """
+    """Yield the text output."""
     if document.verdict == NetVerdict.REACHABLE and not page.wide:
         clients = list(dict.fromkeys(row.client_label for row in document.pairs))
         hsms = pluralize(len({row.hsm for row in document.pairs}), "HSM")
@@ -186,9 +176,7 @@ def _problem_lines(rows: Sequence[PairRow], width: int | None) -> Iterator[str]:
 def _group_by_cause(rows: Sequence[PairRow]) -> list[list[PairRow]]:
     """Group the rows that need the same fix.
 
-    Rows are first grouped by verdict, address family, and the codes and fixes of their causes: the findings that need a
-    fix of their own. Then groups with the same clients and finding codes are merged: they need that kind of fix for
-    different subnets.
+    Groups with the same clients and finding codes are merged: they need that kind of fix for different subnets.
     """
     groups: dict[object, list[PairRow]] = {}
     for row in rows:

@@ -224,10 +224,7 @@ def resolve_endpoints(
 ) -> tuple[Endpoints, Mapping[str, str]]:
     """Return the cluster and clients to check, and the clients' registered names by AWS id or address.
 
-    The clients are those that were typed, or else the cluster's registered clients that have a `source`: the setting
-    with the AWS id or address that locates them. HSMs without a network interface are left out, unless `--hsm` names
-    one or no other would remain. Without `--family`, the IP versions are those of the clients' addresses, and IPv4 for
-    an AWS id.
+    HSMs without a network interface are left out, unless `--hsm` names one or no other would remain.
 
     Args:
         also: Further clients to add to them, in the form of `--client`.

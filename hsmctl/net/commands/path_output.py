@@ -152,8 +152,7 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
     """Draw the path of the first pair, show the causes of all pairs, and list the other pairs.
 
     The title ends with the verdict, in which reachable is called "allowed" (`untested_word`) because no connection was
-    tried. If only one direction has findings, the other is not drawn. Then come the first pair's causes, the causes of
-    other pairs that need another fix, and the first pair's findings that do not decide.
+    tried.
 
     Args:
         rows: Pairs with the same cause; at least one.

@@ -1,8 +1,7 @@
 """Reads the network configuration from EC2 and Direct Connect, without any secrets.
 
-The snapshot collector passes a `NetworkQuery` and gets AWS's rows, or a `NetworkFailure` instead of an exception. This
-module calls the describe_* operations page by page and counts the requests. It keeps only the fields that
-`aws_operations.py` names, and does not interpret them.
+The snapshot collector passes a `NetworkQuery` and gets AWS's rows, or a `NetworkFailure` instead of an exception. Only
+the fields that `aws_operations.py` names are kept, and they are not interpreted.
 """
 
 from __future__ import annotations
@@ -122,8 +121,6 @@ class AwsNetwork(Service):
 
     def _call(self, client: BaseClient, operation: AwsOperation, parameters: Request) -> Mapping[str, Any]:
         """Request one page.
-
-        Raises UsageError if this version of botocore does not support the operation.
 
         Raises Unreachable, Denied or Conflict if the request fails, depending on AWS's error.
         """

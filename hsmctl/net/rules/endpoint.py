@@ -349,9 +349,6 @@ def parse_client_source(source: str, name: str = "") -> Client:
     """Parse a client's `source` setting or a value of `--client`.
 
     Raises UsageError if `source` has none of the forms of `parse_client`.
-
-    Args:
-        name: The client's registered name, used only in the error message.
     """
     try:
         return parse_client(source)

@@ -167,7 +167,7 @@ class _PairCheck:
         """Check the paths from one located client. If either end was not found, only report why.
 
         A Kubernetes pod that connects to another VPC over IPv4 may send from its node's address, and is checked with
-        both. For any other client, a cached result is used if there is one and neither end has findings of its own.
+        both.
 
         Args:
             end: The client as one address; None if it was not found.
@@ -244,8 +244,7 @@ class _PairCheck:
         """Check each alternative path that AWS may choose, and merge the results.
 
         AWS may pick any address of a NAT gateway, or any of several subnets of a transit gateway attachment. Following
-        the first alternative reveals their number (`ways`), and `way` selects each further one. If only some are
-        blocked, the result is degraded.
+        the first alternative reveals their number (`ways`), and `way` selects each further one.
 
         If every path is blocked behind a public NAT gateway, check again with the gateway as a dead end, so that the
         finding is the missing route around it.
@@ -487,8 +486,7 @@ def causes_first(findings: Sequence[NetFinding]) -> tuple[NetFinding, ...]:
     For example, a route is missing because both VPN tunnels are down. The tunnels come later on the path, but their
     finding is moved before that of the route, and gets the route's code in `cause_of`.
 
-    `CAUSES` says which code explains which. A finding that explains several others is assigned to the first of them.
-    The consequence then takes over the cause's fix if `_cause_fix_is_enough`. All other findings keep their order.
+    A finding that explains several others is assigned to the first of them.
     """
     if len(findings) < 2:
         return tuple(findings)

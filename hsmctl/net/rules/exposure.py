@@ -354,13 +354,11 @@ def _check_sources(
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Yield each allowed, unregistered source with the results of its paths to one HSM.
 
-    Allowed prefixes come first. Each is split wherever a subnet, route or rule has a narrower prefix, so that all
-    addresses of a part are treated alike and one address can stand for the part. For example, a subnet 10.0.1.0/24
-    splits an allowed 10.0.0.0/23 into two /24 parts. The interfaces of allowed groups follow, once for each IP version
-    that they have.
+    Each is split wherever a subnet, route or rule has a narrower prefix, so that all addresses of a part are treated
+    alike and one address can stand for the part. For example, a subnet 10.0.1.0/24 splits an allowed 10.0.0.0/23 into
+    two /24 parts.
 
     Args:
-        prefixes: The addresses of the registered clients and HSMs, which are skipped.
         query: The HSM and the ports to check.
         gaps: A list to which findings about missing data are appended.
     """

@@ -369,12 +369,7 @@ class PairResult:
     def link(self) -> str:
         """The type of connection between client and HSM, such as "VPN" or "same VPC"; empty if unknown.
 
-        A path with several types of links gets the first in `_LINKS`. One without a link is "same VPC" if it is
-        reachable.
-
-        If it is not reachable, the link may be just what is missing, so "same VPC" needs three signs. Both directions
-        take a local route. The path has a security group, so one end is a known network interface. And the addresses do
-        not belong to another network too.
+        If a path is not reachable, the link may be just what is missing, so "same VPC" then needs more evidence.
         """
         kinds = {hop.kind for hop in self.forward.hops}
         for kind, name in _LINKS.items():

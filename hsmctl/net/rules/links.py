@@ -205,9 +205,8 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     The "routed" links are behind the route that the HSM's reply takes; the backups are other attachments of a transit
     gateway that could lead to the site.
 
-    The working routed links are in use, but only the Direct Connect ones if there are any. Another working link is a
-    spare that can take over, if it is routed or the gateway switches to backups by itself (`fails_over`), which a
-    static route prevents.
+    Another working link is a spare that can take over, if it is routed or the gateway switches to backups by itself
+    (`fails_over`), which a static route prevents.
     """
     links = _links_towards(snapshot, site, hsm)
     routed = [link for site_link in links.links for link in _expand_site_link(snapshot, site_link, site)]
@@ -288,9 +287,8 @@ def _expand_site_link(snapshot: Snapshot, site_link: SiteLink, site: Endpoint) -
 def _tunnel_link(connection: Link, tunnel: Tunnel) -> Link:
     """Return the link of one tunnel of a VPN connection.
 
-    A tunnel that AWS reports as DOWN is down, and one that is neither DOWN nor UP is unknown. A tunnel that is UP takes
-    the state of its connection. If that is down or unknown, `since` stays empty, because the time at which the tunnel
-    came up does not date that state.
+    If the tunnel is UP but its connection is not, `since` stays empty, because the time at which the tunnel came up
+    does not date that state.
     """
     link = replace(connection, tunnel=tunnel.outside)
     if tunnel.status == "DOWN":

@@ -69,8 +69,7 @@ def locate_hsm(snapshot: Snapshot, hsm: Hsm, family: int, group_id: str = "") ->
 def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint | None) -> Located:
     """Find a client's interface, or its address outside AWS.
 
-    A client with an `address` is looked up by that: it is a single IP address, or stands for a part of a CIDR range.
-    Otherwise its `name` is the id of a network interface, or of an instance whose sending interface is chosen here.
+    A client's `address` is a single IP address, or stands for a part of a CIDR range.
 
     Args:
         hsm: The HSM that it connects to, which decides the interface of an instance that has several; None if it was
@@ -115,8 +114,8 @@ def _locate_planned_hsm(snapshot: Snapshot, subnet_id: str, family: int) -> Loca
 def _locate_address(snapshot: Snapshot, client: Client, address: Address, family: int, hsm: Endpoint | None) -> Located:
     """Locate an address at the interface that has it, else in its subnet, else in a VPC that is not visible.
 
-    Only then is it a Client VPN user's, or on premises. It is not found if several equally near networks have it, or if
-    the VPC that the client names is visible and does not have it.
+    It is not found if several equally near networks have it, or if the VPC that the client names is visible and does
+    not have it.
 
     In a VPC whose owner was not read (`is_shared`), an interface with the address may be hidden, so a finding says that
     its security groups were not checked.

@@ -429,10 +429,6 @@ def _backup_links(snapshot: Snapshot, attachment: Attachment, site: Endpoint, hs
 def why_no_route(snapshot: Snapshot, table: RouteTable, site: Endpoint, hsm: Endpoint) -> tuple[NetFinding, ...]:
     """Return findings that explain why a VPC's route table has no route to an on-premises network.
 
-    If a virtual private gateway may serve it, the reason is that none of its links works, or that it does not propagate
-    routes to the table. Without any gateway to a site, the result is a gap if the VPN gateways or the VPC's transit
-    gateway attachments were not read, and otherwise says that the VPC is not connected.
-
     The result is empty if no reason is evident: a working gateway does propagate, the VPC is attached to a transit
     gateway, the list of all attachments was not read, or the VPC's owner was not read (`is_shared`) and may hide a
     gateway.

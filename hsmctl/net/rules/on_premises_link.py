@@ -1,8 +1,6 @@
 """Checks one link to an on-premises network: a VPN connection, or a Direct Connect virtual interface.
 
-Each function looks up the link's resources in the network snapshot, applies the rules of `vpn.py` or
-`direct_connect.py`, and returns the link with its findings. `site` is always the on-premises client. `on_premises.py`
-combines the results for all links of a gateway.
+`site` is always the on-premises client. `on_premises.py` combines the results for all links of a gateway.
 """
 
 from __future__ import annotations
@@ -102,7 +100,7 @@ def check_association_links(
     """Yield a checked link for each suitable virtual interface of the association's Direct Connect gateway.
 
     An association joins a Direct Connect gateway (`gateway_id`) to a transit gateway or a virtual private gateway
-    (`associated_id`). A transit gateway needs transit interfaces, and other gateways private ones.
+    (`associated_id`).
 
     If there is none, one link is yielded whose finding says why. It claims that the interface is missing only if the
     snapshot proves that. If the list of interfaces is absent or incomplete, or an interface's type is unknown, a

@@ -206,12 +206,10 @@ class PacketPath:
         """Add the hops for the VPN or Direct Connect links by which the packet leaves or enters AWS.
 
         A gateway can have several links, but the path shows one as the way: `links.best`, which is a working Direct
-        Connect interface or else the link with the best verdict. Without any link, a placeholder stands for it. If no
-        link is known to work, that hop also gets the findings about links that are missing or were not read
-        (`relevant_gaps`).
+        Connect interface or else the link with the best verdict.
 
         Every other link becomes a hop only if it has findings, so that lost redundancy is reported. This includes the
-        `backups`, to which no route leads now. For a reply, the hops are added in reverse order.
+        `backups`, to which no route leads now.
         """
         self.site_gateway = gateway
         # The end that is in a VPC is the HSM; the other one is on premises.

@@ -1,6 +1,6 @@
 """Parses VPC peerings, and checks whether a peering can carry a packet to its destination.
 
-`vpc_path.py` calls these checks when a route leads to a peering. A peering connects two VPCs and nothing behind them.
+A peering connects two VPCs and nothing behind them.
 
 Source: VPC peering guide, "VPC peering limitations" (no transitive peering, no edge-to-edge routing, no overlapping
 CIDRs).

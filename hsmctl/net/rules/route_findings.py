@@ -256,12 +256,7 @@ def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iter
 
 
 def add_reroute_fix(path: PacketPath, subnet: Subnet, finding: NetFinding | None) -> NetFinding | None:
-    """Return a finding about a connection that leads to the wrong place, with a fix added.
-
-    If nothing connects the VPC with the destination's, the fix requests a peering. If a peering to it is not active
-    yet, the fix is that peering's. Otherwise it is a route over the right connection. The finding is returned unchanged
-    for an on-premises destination, or if the subnet's route table was not read.
-    """
+    """Return a finding about a connection that leads to the wrong place, with a fix added."""
     table = path.snapshot.table_of(subnet)
     if finding is None or table is None or not path.destination.vpc_id:
         return finding
@@ -278,9 +273,8 @@ def add_reroute_fix(path: PacketPath, subnet: Subnet, finding: NetFinding | None
 def _add_route_fix(path: PacketPath, table: RouteTable, cidr: Cidr) -> str | list[FixStep]:
     """Return the fix that routes `cidr` to the peering or gateway that leads to the destination.
 
-    Normally it creates a route. If the route that the packet takes now is for `cidr` or a part of it, a new route would
-    be a duplicate or lose to the longer prefix, so that route is replaced instead. If nothing connects the two
-    networks, the fix only describes the route table.
+    If the route that the packet takes now is for `cidr` or a part of it, a new route would be a duplicate or lose to
+    the longer prefix, so that route is replaced instead.
     """
     target = missing_route_target(path, table.vpc_id)
     if target is None:
@@ -335,9 +329,8 @@ def _why_missing(path: PacketPath, table: RouteTable) -> Iterator[NetFinding]:
 def vanished_peering(path: PacketPath, vpc_id: str, peering_id: str) -> Iterator[NetFinding]:
     """Explain a blackhole route to a peering that AWS no longer lists, as happens soon after its deletion.
 
-    If a newer peering joins the two VPCs, it is reported only if it is not active yet. If nothing joins them, the
-    finding says that the old peering is gone, with the fix that connects them. That is not claimed for a VPC whose
-    owner was not read (`is_shared`), because its connections may be hidden.
+    The peering is not called gone for a VPC whose owner was not read (`is_shared`), because its connections may be
+    hidden.
     """
     if successor := peering_to_destination(path, vpc_id):
         yield from filter(None, (check_state(successor, path.direction),))

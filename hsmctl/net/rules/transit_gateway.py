@@ -1,7 +1,6 @@
 """Parses transit gateways, their attachments and route tables, and chooses the route for an address.
 
-It also decides whether security group rules can name a group on the other side of a gateway. `transit_path.py` uses all
-this to follow a packet.
+It also decides whether security group rules can name a group on the other side of a gateway.
 
 A state that is absent counts as the working state.
 
@@ -229,9 +228,8 @@ def references_across(
 ) -> GroupReferences:
     """Return whether security group references work between two VPC attachments.
 
-    Egress rules can never name a group across a gateway. Ingress rules can if both attachments are on one gateway, all
-    three have the option enabled, and neither end is in `NO_REFERENCING_ZONE`. `ingress` is None, for unknown, if an
-    option was not read and none is known to be disabled.
+    Egress rules can never name a group across a gateway. `ingress` is None, for unknown, if an option was not read and
+    none is known to be disabled.
 
     In the result, `broken_at` is the gateway that limits the references, and `why` continues a sentence that begins
     with its id.
