@@ -97,9 +97,7 @@ def enter_from_site(path: PacketPath, gateway: SiteGateway) -> tuple[Subnet, ...
 def enter_from_hidden_network(path: PacketPath, gateway_ids: Sequence[str]) -> tuple[Subnet, ...]:
     """Follow a packet from a VPC or gateway that is not visible; return the subnets where it may come out.
 
-    The source's `vpc_id` is the id of that VPC or gateway. If one of the transit gateways has an attachment to it, the
-    packet is followed from there. Otherwise each gateway is added as a hop that was not checked, and the path continues
-    from the one next to the HSM.
+    The source's `vpc_id` is the id of that VPC or gateway.
 
     Args:
         gateway_ids: The transit gateways that the reply passes, in that order.
@@ -173,9 +171,8 @@ def _follow_route_tables(
 def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRoute | None:
     """Add the attachment's route table to the path; return the route that forwards the packet.
 
-    If there is no usable route, add findings that say why and return None. Only the gateway's owner sees which table an
-    attachment uses. So an attachment without a table is a fault only if that owner was read or is not named; otherwise
-    the path is unknown.
+    Only the gateway's owner sees which table an attachment uses. So an attachment without a table is a fault only if
+    that owner was read or is not named; otherwise the path is unknown.
     """
     attachment = (path.snapshot.attachments or {}).get((gateway_id, attachment_id))
     if attachment is None:
@@ -306,9 +303,6 @@ def _exit_gateway(path: PacketPath, far: VpcAttachment, entrance: _Entrance) -> 
     """Check the attachment by which the packet leaves, and return the subnets in which it may come out.
 
     It stays in its own zone if the attachment has a subnet there. Otherwise, or in appliance mode, it may use any zone.
-
-    For a packet that came from a VPC, the path also records whether a security group rule can still name the other
-    end's group across this gateway (`limit_references`).
     """
     path.add_findings(*check_attachment(far, path.family, path.direction))
     subnets = path.snapshot.subnets

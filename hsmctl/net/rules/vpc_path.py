@@ -7,8 +7,7 @@ After a problem the walk continues to the destination, so that all problems are 
 The private functions extend `path` in place. Where AWS has several alternatives, such as NAT addresses, `path.choose`
 takes the one with the index `flow.way`, and the caller repeats the walk for the others.
 
-`_FOLLOW` has one function for each type of route target. The findings are built in `route_findings`. Connections to
-other VPCs and to sites have their own modules: `peering`, `transit_path`, `on_premises`.
+Connections to other VPCs and to sites have their own modules: `peering`, `transit_path`, `on_premises`.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ def follow_reply(forward: PacketPath) -> PacketPath:
 
     The reply goes to the source address that the HSM sees, which is that of the last NAT gateway if there is one.
     `earlier_senders` has the sources that NAT gateways replaced, the client first, so the reply is passed on to each in
-    reverse order. If the address of a gateway is not known (`has_unknown_source`), the path is empty.
+    reverse order.
     """
     request = forward.flow
     flow = PacketFlow(Direction.RETURN, source=request.destination, destination=request.source, way=request.way)
@@ -121,9 +120,7 @@ def _rank_way_in(path: PacketPath) -> tuple[int, int, int]:
 def follow_from_hidden_vpc(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) -> PacketPath:
     """Return the path of a request from a VPC that no readable account can see.
 
-    Its route tables are unknown, so the request is assumed to use the connections of `reply` in reverse. If the reply
-    passes transit gateways, the request is followed through them. Otherwise each peering of the reply becomes a hop,
-    with a finding that the VPC is not in the snapshot.
+    Its route tables are unknown, so the request is assumed to use the connections of `reply` in reverse.
     """
     path = PacketPath(snapshot, flow)
     path.limit_references(reply.references)
@@ -234,9 +231,7 @@ def _enter_destination_subnet(path: PacketPath) -> None:
 def _continue_after_transit_gateway(path: PacketPath, subnets: tuple[Subnet, ...]) -> None:
     """Come out of a transit gateway in one of these subnets, whose route tables forward the packet.
 
-    If some of them may not deliver it locally, as in an inspection VPC, the packet is followed from one of those;
-    `path.choose` lets the caller try each. Otherwise it crosses into the destination's subnet. In the destination's own
-    subnet no ACL is checked (transit gateway guide, "How network ACLs work").
+    In the destination's own subnet no ACL is checked (transit gateway guide, "How network ACLs work").
 
     `subnets` is empty if the packet could not be followed through the gateway, or has left AWS.
     """
@@ -304,12 +299,7 @@ def _follow_transit_gateway(path: PacketPath, subnet: Subnet, route: Route) -> N
 def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a route to a virtual private gateway, which leads only to sites.
 
-    The gateway is checked first. If gateways were not read, that is reported. If AWS does not list this one although
-    the route is no blackhole, it belongs to another account, and nothing behind it can be checked. Any other gateway
-    must be attached to this VPC.
-
-    Only Direct Connect may lead on to another VPC; otherwise the fix suggests the right connection. For a site, the
-    VPC's encryption control and the gateway's VPN or Direct Connect links are checked.
+    Only Direct Connect may lead on to another VPC; otherwise the fix suggests the right connection.
     """
     path.add_hop(HopKind.VPN_GATEWAY, route.target, via=True)
     gateway = (path.snapshot.vpn_gateways or {}).get(route.target)
@@ -385,13 +375,9 @@ def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
 def _follow_nat_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a packet through a NAT gateway, which becomes its sender.
 
-    The gateway is reported as an unsuitable target for replies, for IPv6, and if it is a public one that leads nowhere
-    (`path.avoids`). A public gateway leads nowhere if an earlier walk found the way through it blocked, or if it is a
-    regional one without a private route to the destination.
-
-    If its subnet or address is unknown, the path ends here, because later rules depend on the source address. Otherwise
-    the packet enters the gateway's subnet and leaves it from one of the gateway's addresses. `public_nat_step` records
-    where the first public gateway is, so that `explain.py` can tell which problems lie behind it.
+    If its subnet or address is unknown, the path ends here, because later rules depend on the source address.
+    `public_nat_step` records where the first public gateway is, so that `explain.py` can tell which problems lie behind
+    it.
     """
     gateway = path.snapshot.nat_gateways.get(route.target)
     if path.direction is Direction.RETURN or path.family == 6 or path.avoids(route):
