@@ -255,10 +255,8 @@ class ClientAdmissions(Service):
     def _network_obstacles(self, cluster: Cluster, host: str) -> tuple[list[NetFinding], str]:
         """Return the findings of `net explain` that block the host, and why the analysis is incomplete.
 
-        The network's configuration is read from AWS, and each pair of the host and an HSM is analyzed. Findings with
-        the same fix are reported once. The reason names the first data that could not be read (`holes`); it is empty if
-        everything could be read. A host without a `source` setting cannot be analyzed, and has neither findings nor a
-        reason.
+        The reason names the first data that could not be read (`holes`); it is empty if everything could be read. A
+        host without a `source` setting cannot be analyzed, and has neither findings nor a reason.
         """
         source = next((entry.source for entry in self.context.clients if entry.name == host), "")
         if not source:

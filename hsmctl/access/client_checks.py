@@ -94,10 +94,6 @@ class ClientChecks(Service):
     ) -> tuple[ClientFinding, ...]:
         """Return the findings for a host that has already been read.
 
-        The clusters that the host is configured for and its client certificates are always recorded, for `status`. With
-        a connection test, its problems are stored too, and whether the SDK's key availability check makes it refuse
-        keys.
-
         Args:
             connect_until: The monotonic deadline for a connection test. With None there is no test, and the findings
                 are not stored.
@@ -333,9 +329,7 @@ class ClientChecks(Service):
     ) -> ClientFinding:
         """Test that cloudhsm-cli starts on the host and connects to the ACTIVE HSMs.
 
-        The result is OK if it connects to as many HSMs as are ACTIVE, a warning if to fewer, and an error if to none.
-        Through a tunnel (a forwarded port), one HSM is enough. If the host also reaches the DEGRADED HSMs that hold
-        keys, which `member_count` includes, the success is stored with the results of network probes.
+        Through a tunnel (a forwarded port), one HSM is enough.
 
         Args:
             findings: The findings about the host's configuration. If they explain a failure, the fix refers to them.

@@ -86,9 +86,7 @@ class ClientSetups(Service):
         """Plan to write the addresses of the cluster's HSMs, and a client certificate if given, into every component.
 
         Only with `may_switch` does it take over a component that has another cluster's id. If the host gets a
-        certificate or comes from another cluster, the plan checks that mutual TLS would accept it. The plan warns if
-        none of the host's CA files is the cluster's CA (`ca_expiry` is None for those), unless the cluster is not
-        initialized yet and so has no CA.
+        certificate or comes from another cluster, the plan checks that mutual TLS would accept it.
 
         Raises Conflict if the host has no client, a component is configured for other clusters, or the certificate or
         its key is missing or cannot be used.
@@ -165,7 +163,6 @@ class ClientSetups(Service):
         Raises Conflict if no host needs a change.
 
         Args:
-            plan_one: Makes the plan for one host, given its name.
             keeps_tunnels: Whether a host with a tunnel is changed only if it is named in `hosts`.
         """
         names = tuple(dict.fromkeys(hosts)) or self.connection.host_names(cluster, self.connection.clients.names())
@@ -224,8 +221,7 @@ class ClientSetups(Service):
     def plan_fix(self, cluster: Cluster, host: str, ca: str = "", wheels: str = "") -> Plan:
         """Plan to fix every finding that hsmctl can fix, and to install the packages for key operations.
 
-        The findings are those of `client check`, and their `what` names the aspect, such as "CA" or "addresses". If the
-        packages cannot be downloaded, the other steps are planned with a warning, and without other steps
+        If the packages cannot be downloaded, the other steps are planned with a warning, and without other steps
         PackagesUnavailable is raised. A faulty `wheels` folder is always an error.
 
         Raises NothingToFix if no finding has a fix, and Conflict if the remaining fixes must be made by hand, or for
@@ -316,9 +312,6 @@ class ClientSetups(Service):
 
     def _read_customer_ca(self, path: str, cluster: Cluster) -> str:
         """Return the customer CA in PEM, from `path` or else from the file in the settings.
-
-        If no path is given and the configured file is missing or wrong, the CA with which hsmctl initialized the
-        cluster is used.
 
         Raises Conflict if no certificate is found, or it is not the cluster's CA.
         """

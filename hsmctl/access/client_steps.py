@@ -481,8 +481,6 @@ class ClientSteps(Service):
         What was read is also stored for other commands, even if the check then fails: the host's clusters and
         addresses, a problem for each cluster that lists the host although it now serves another, and its client
         certificates if the plan set one.
-
-        Raises Partial if a component lacks the expected addresses or certificate.
         """
         yield "checking the configuration"
         expected = self._catch_up(step)

@@ -149,8 +149,7 @@ class ClientUpdates(Service):
     def choice(self, plan: Plan) -> PlanChoice | None:
         """Return the plan with and without updates of the hosts; None if it changes no HSM that clients use.
 
-        The result is also None if the cluster is not activated yet (`has_keys`) or has no client hosts. A plan that
-        removes all HSMs leaves no address to write, so both variants are the same and only warn.
+        A plan that removes all HSMs leaves no address to write, so both variants are the same and only warn.
 
         The updating variant ends as partly done if a host of the cluster is left without a valid address. If the plan
         keeps the cluster's size, or gives HSMs to a cluster without ACTIVE ones, that also applies to hosts that cannot
@@ -302,8 +301,6 @@ class ClientUpdates(Service):
 
         Whether a configure tool keeps the client certificate when it gets addresses is UNCONFIRMED. So if an entry had
         a certificate and has lost it, the certificate is configured again.
-
-        Raises Partial if an entry still has other addresses.
         """
         client_steps = self.use(ClientSteps)
         state = self.connection.clients.inspect(host)
@@ -358,9 +355,7 @@ class ClientUpdates(Service):
     ) -> dict[str, str]:
         """Return the hosts without a valid address, each with its sentence for `status`.
 
-        A stranded host always counts. A host whose addresses belong to no known cluster counts only after an update,
-        which is when `required_hosts` is set, and only if all hosts are required or it is evidently meant for this
-        cluster. A host that could not be read counts only if all hosts are required.
+        `required.required_hosts` is set only after an update.
         """
         addresses = _addresses(hsms)
         requires_all = required.required_hosts is RequiredHosts.ALL
@@ -391,9 +386,7 @@ class ClientUpdates(Service):
     ) -> None:
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed.
 
-        An empty list of sentences closes a host's stored problem. That is done for a host with exactly the right
-        addresses, and for one that was stranded and now has at least one valid address. If all hosts are in order,
-        their other stored problems are checked again.
+        An empty list of sentences closes a host's stored problem.
 
         Args:
             left_behind: The sentence for each host without a valid address, by its name.
@@ -454,12 +447,7 @@ def _with_availability_warnings(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
 
 
 def _classify(hosts: _ClassifiedHosts, state: ClientState, cluster: Cluster, owners: Ownership) -> None:
-    """Add one host to the groups of `hosts` that apply to it.
-
-    A host may serve this cluster if it is configured for it, or has addresses of no known cluster. Such a host is
-    `tunneled` if it connects through a forwarded port, or else `unowned` if none of its entries belongs to this cluster
-    alone.
-    """
+    """Add one host to the groups of `hosts` that apply to it."""
     own_entries = owners.entries(state, cluster.cluster_id)
     if managed := _entries_with_own_tool(own_entries):
         hosts.serving[state.host] = managed

@@ -258,8 +258,7 @@ class MutualTls(AdminPlans):
         """Refuse to deregister the only trust anchor while mTLS is enforced; return the plan's warnings.
 
         Only a logged-in crypto user can read the enforcement, so `evidence.enforcement` is empty if that did not
-        succeed. If a password is stored for it (`stored_login`), this raises Unreachable with the last failure of the
-        reading. If none is stored, a warning is returned instead.
+        succeed.
         """
         evidence = self.use(EvidenceChecks).policies(cluster, may_prompt=False)
         if evidence.enforcement == MtlsEnforcement.NONE:
@@ -280,13 +279,7 @@ class MutualTls(AdminPlans):
         )
 
     def plan_enforce(self, cluster: Cluster, access: AdminAccess, level: MtlsEnforcement) -> Plan:
-        """Plan to require client certificates, or to stop requiring them.
-
-        Raises UsageError if the admin is not the user `admin`.
-
-        Args:
-            level: `CLUSTER` requires certificates, after the interlocks are checked. `NONE` stops requiring them.
-        """
+        """Plan to require client certificates, or to stop requiring them."""
         if access.admin != ADMIN_NAME:
             raise UsageError(
                 f"--admin {access.admin}", "only the user admin can change mTLS enforcement", "--admin admin"

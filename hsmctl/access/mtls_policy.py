@@ -52,9 +52,6 @@ class MtlsPolicies(Service):
     def current(self, cluster: Cluster) -> MtlsPolicy | None:
         """Return a cluster's present policy, or None if it is unknown.
 
-        hsm1.medium has no mTLS. Otherwise the policy is read through a client host. If that fails, it is derived: the
-        journal's changes to this cluster are applied to the policy of the backup that it was restored from, if any.
-
         No login is used, so `is_enforced` may be None; `with_enforcement` fills it in.
         """
         if not type_named(cluster.hsm_type).has_mtls:

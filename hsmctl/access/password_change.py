@@ -109,9 +109,6 @@ class PasswordChanges(Service):
     ) -> PasswordPlan:
         """Plan a rotation, or the setting of a given password.
 
-        It is a rotation if the operator named no place, and the context's place can be written and already holds
-        something.
-
         Args:
             setting_steps: The steps that set the password on the HSMs; this adds the steps before and after them.
             sink: The place that the operator named; empty for the context's place.

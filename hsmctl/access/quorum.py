@@ -75,12 +75,7 @@ class Quorums(AdminPlans):
     noun = "quorum"
 
     def playbook(self) -> Playbook:
-        """Return the runners for the steps of quorum plans.
-
-        A runner's first function performs the step. Its second is asked after an interruption: it returns the step's
-        results if the step has happened, or None to run it again. `uses` and `secrets` name the files, hosts and
-        credentials that the step needs.
-        """
+        """Return the runners for the steps of quorum plans."""
         # A registration does not show its key, so register and delete are simply repeated after an interruption.
         admin_secrets = self.use(Admins).secrets
         runners: dict[str, Runner] = {
@@ -324,8 +319,7 @@ def _single_admin_warnings(values: QuorumValues, service: QuorumTopic, value: in
     """Warn if fewer admins could switch the new quorum off again than it asks for.
 
     Quorum values are themselves guarded by the service `quorum`. If `user` is set to 3 while `quorum` needs 2
-    approvals, two admins can undo the change. `approvals` converts a value to a number of approvals: CloudHSM's 1 means
-    off, and becomes 0.
+    approvals, two admins can undo the change.
     """
     guarding_value = values.get(QuorumTopic.QUORUM)
     if service is QuorumTopic.QUORUM or guarding_value is None or guarding_value >= approvals(value):

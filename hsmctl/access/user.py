@@ -439,9 +439,7 @@ class UserAccounts(AdminPlans):
     def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the secrets that `_create` may prompt for, so that the terminal UI can ask before it starts.
 
-        These are the admin's credentials and, unless the step reads it from a `sink`, the user's password. The cases
-        are those of `_create`: the current password is asked for if the step copies the user to more HSMs, or if an
-        interrupted attempt (`operation.changed`) has already created the user. Otherwise a new one is asked for.
+        Its cases must match those of `_create`.
         """
         inputs = CreationInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id
@@ -622,14 +620,7 @@ def _is_locked(user: HsmUser) -> bool:
 def _repair_steps(access: AdminAccess, user: HsmUser, role: Role | None) -> Sequence[Step]:
     """Return the steps for the first problem of the user. They repair the others as well.
 
-    If HSMs disagree about the role, the user with the wrong role is deleted and created again with `role`. A user who
-    is missing on some HSMs is created there. MFA that differs between HSMs is disabled. A locked user is unlocked by
-    setting the password.
-
-    Raises Conflict if the user has no problem, or only one that these steps cannot repair, such as a differing
-    registration as an approver. The error then names the command to run.
-
-    Raises UsageError if HSMs disagree about the role and `role` is None.
+    Raises Conflict, with the command to run, if these steps cannot repair the problem.
     """
     if UserDefect.ROLE in user.troubles:
         if role is None:

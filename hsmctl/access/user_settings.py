@@ -24,17 +24,11 @@ class UserSettings(Service):
     def settings_after_creation(self, cluster: Cluster, name: str, place: str) -> NewSettings | None:
         """Return the settings that let sync checks log in as a new user; None if no change is needed.
 
-        `place` decides. `FROM_CONTEXT` means that the settings already name a source that cannot be written to, such as
-        a command, so nothing changes.
+        `FROM_CONTEXT` means that the settings already name a source that cannot be written to, such as a command, so
+        nothing changes.
 
-        An empty place means that the password is typed. The user is then added to `crypto_users` so that checks prompt
-        for it, unless it is named already or is the user of KMS.
-
-        Any other place is saved as that of the user's password, unless checks already read it from there.
-
-        Args:
-            name: The new user's name.
-            place: Where the user's password is stored.
+        An empty `place` means that the password is typed. The user is then added to `crypto_users` so that checks
+        prompt for it, unless it is named already or is the user of KMS.
         """
         source = self.connection.logins.find(cluster.cluster_id, name).source
         if place in (FROM_CONTEXT, ""):

@@ -379,10 +379,6 @@ def _plan_for_hosts(
 
     For all hosts, `configure` leaves out those that reach the HSMs through a tunnel (`keeps_tunnels`), because the
     HSMs' own addresses would replace the tunnel's.
-
-    Args:
-        verb_name: "configure" or "fix".
-        plan_one: Makes the plan for one host of the cluster.
     """
     known_hosts = {client.name for client in session.connection.context.clients}
     if cluster is None and not known_hosts.issuperset(hosts[1:]):
