@@ -114,9 +114,8 @@ def _add_limit_findings(
 ) -> CheckedIntegration:
     """Add the findings about the limits on connections and sessions to the result of one integration.
 
-    All integrations of a cluster share its connections, so those of the others in `all_results` count too. The result
-    is returned unchanged if the keys are not in a cluster, if the program has no system service (`unit`), or if the
-    state of that service (`result.service`) was not read. `has_all` says whether no integration was left out.
+    All integrations of a cluster share its connections, so those of the others in `all_results` count too. `has_all`
+    says whether no integration was left out.
     """
     integration = result.integration
     if not (integration and integration.cluster_id and integration.unit and result.service):

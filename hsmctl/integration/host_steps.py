@@ -93,10 +93,8 @@ class ServiceHostStep:
     def run(self) -> StepResults:
         """Run the step, and roll back the change if it fails on the host.
 
-        A failure on the host is a Conflict, and has one of three results. If the step makes or deletes the backup,
-        there is nothing to roll back, and the Conflict is passed on. If no file can have changed yet, only the token
-        is restored. Otherwise the files are restored too. The last two cases raise OperationFailed, which closes the
-        operation, so that it cannot be resumed.
+        A failure on the host is a Conflict. After a rollback it becomes OperationFailed, which closes the operation, so
+        that it cannot be resumed.
 
         Also raises Conflict if the host or its record is not the one that was planned for.
         """
@@ -299,10 +297,9 @@ class ServiceHostStep:
     def _may_have_written(self) -> bool:
         """Return whether files may have changed by the time this step failed.
 
-        The answer is False only if the step is the writing of the files or the copying before it, and the host still
-        has the old record. The record is the first file to be written, so no other can have changed then.
+        The record is the first file to be written, so no other can have changed while the host has the old one.
 
-        An old record proves nothing in a removal, which deletes the record last, or in a repair. Both always give True.
+        An old record proves nothing in a removal, which deletes the record last, or in a repair.
         """
         change = self.change
         before_test = self.step.action in (IntegrationAction.COPY_LAB_KEYS, IntegrationAction.WRITE_FILES)

@@ -158,10 +158,7 @@ class IntegrationInspection:
     def _check_pin(self) -> Iterator[Finding]:
         """Report a failed login, or else whether the PIN on the host is the one that the HSM accepted.
 
-        An error in reading the keys gives an unknown finding. If it was a refusal of the PIN from the host, that PIN is
-        reported as bad too. After a successful login the two PINs are only compared, so a wrong one is never tried.
-
-        Oracle has no PIN on the host, so only a failed login is reported for it.
+        After a successful login the two PINs are only compared, so a wrong one is never tried.
         """
         integration = self.one
         keys_or_error = self._keys_or_error
@@ -265,9 +262,7 @@ class IntegrationInspection:
     def _check_master_keys(self, service_keys: ServiceKeys) -> Iterator[Finding]:
         """Check that Oracle has a master key, that none has disappeared, and that a backup contains them all.
 
-        The journal says which master keys earlier checks have seen, and when. Each of them must still be listed, and be
-        on every HSM. The backups are judged against the time at which the newest key was first seen. For a token that
-        is no cluster, hsmctl cannot see backups, and only warns.
+        For a token that is no cluster, hsmctl cannot see backups, and only warns.
         """
         integration = self.one
         keys = sorted(

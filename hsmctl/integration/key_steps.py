@@ -181,12 +181,7 @@ class KeyPlanner:
         return key
 
     def _choose_certificate(self, integration: Integration, key: ServiceKey) -> ServiceKey:
-        """Return the key with the certificate that it is to have; an empty one will be made by a step.
-
-        With `--cert`, the certificate comes from those files. With `--ca-key`, `--self-signed` or `--csr-out` it is
-        empty, and `--ca-key` already sets the root. Without any of these options (`source.chosen` is empty), the key
-        keeps its installed certificate; UsageError is raised if it has none.
-        """
+        """Return the key with the certificate that it is to have; an empty one will be made by a step."""
         source = self.options.certificates
         installed_key = next(
             (current_key for current_key in integration.keys if current_key.identity == key.identity), key

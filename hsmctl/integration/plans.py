@@ -128,12 +128,10 @@ class IntegrationPlans(Service):
     ) -> Integration:
         """Return the integration with its cluster or token, its product's settings, and a library.
 
-        An existing integration keeps its cluster or token unless `--cluster` or `--on` is given. Of a token's
-        environment variables, only the names are recorded (`token_variables`), because the values can be secret;
-        `variables` is emptied for that reason.
+        Of a token's environment variables, only the names are recorded (`token_variables`), because the values can be
+        secret; `variables` is emptied for that reason.
 
-        The library is that of `--library`, or else the previous one, or else the first that the host's software allows.
-        The previous one is dropped if the keys move to or from a real CloudHSM cluster (`on_cloudhsm`), which needs
+        The previous library is dropped if the keys move to or from a real CloudHSM cluster (`on_cloudhsm`), which needs
         other libraries.
         """
         may_change_token = bool(before is None or options.cluster or options.token)
@@ -154,16 +152,12 @@ class IntegrationPlans(Service):
     def _assign_token(self, integration: Integration, options: IntegrationOptions) -> Integration:
         """Return the integration with the cluster or token that the options select.
 
-        If that is the current one, nothing changes. Otherwise the crypto user, module, slot and variables are reset,
-        and there are three cases:
-
-        A cluster of the lab (`is_single_hsm`), has a cluster id but no token name. The service uses its own SoftHSM
-        copy of the keys, which `SOFTHSM2_CONF` points to.
+        A cluster of the lab (`is_single_hsm`) has a cluster id but no token name. The service uses its own SoftHSM copy
+        of the keys, which `SOFTHSM2_CONF` points to.
 
         A real CloudHSM cluster has both an id and a token name, and needs nothing more here.
 
-        Any other PKCS#11 token has only a name. Its slot, and its module unless `--module` is given, come from its
-        entry in the context.
+        Any other PKCS#11 token has only a name.
         """
         replica = find_replicas(self.connection, options.cluster, options.token)[0]
         token = "" if replica.is_single_hsm else replica.name

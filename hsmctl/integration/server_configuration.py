@@ -41,7 +41,7 @@ def other_sites(
 
     Apache alone opens ports apart from its sites, so its parser also returns the `Listen` directives. The one in
     hsmctl's own site file (`site_path`) is taken out of them, so that it is not mistaken for a port that is open
-    anyway. The result notes only whether it takes effect (`own_listen`).
+    anyway.
 
     The integration's start script `run` without a record shows that hsmctl has written files before (`wrote`). A socket
     that is open on the site's port may then be the integration's own, and is not blamed on another program.
@@ -139,9 +139,6 @@ class _ConfigurationFiles:
         The `.conf` files that hsmctl would write (`parts_of`) count as matches too, whether or not they exist yet, and
         their planned content replaces that on the host. A match without content may be a folder, so its entries are
         read too.
-
-        Args:
-            depth: How many folders deep this call is; `MAX_DEPTH` ends the descent.
         """
         files = self.host.files
         paths = files.find("", pattern.lstrip("/")) if re.search(r"[*?[]", pattern) else [pattern]

@@ -53,16 +53,7 @@ if TYPE_CHECKING:
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
 
-    In the lab, each HSM can be opened as a token (`hsms_are_tokens`), and all HSMs of the cluster are returned unless a
-    token is named.
-
-    Otherwise the cluster is settled first. A `token` that is a cluster id, and the name of no entry, counts as the
-    cluster. If nothing is given and there are no entries, the context's cluster or the only one is used; if the context
-    names no cluster and also lacks a client host or a crypto user (`missing_setting`), that is reported instead. A real
-    cluster needs no entry: without one, it gets a token that is named by the cluster's id.
-
-    In the remaining cases the entries are narrowed down by cluster, then by name. If no entry of the given cluster has
-    the name, the name is ignored. Several entries of one cluster are not ambiguous, and the first is taken.
+    A real cluster needs no entry: without one, it gets a token that is named by the cluster's id.
 
     Raises Conflict if nothing matches, and UsageError if the choice is ambiguous.
 
@@ -112,8 +103,7 @@ def open_planned_keys(connection: Connection, change: IntegrationChange) -> Serv
     """Log in for a step of a plan, and return access to the integration's keys.
 
     A resumed operation reads the context and the password again, so Denied is raised if the token is no longer the one
-    that was planned for. A cluster is identified by its id and needs no such test. Any other token must still have the
-    planned label and, if the plan holds the values of its environment variables, the same values.
+    that was planned for.
     """
     integration = change.integration
     service_keys = open_keys(connection, integration, change.password_file)

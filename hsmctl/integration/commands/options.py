@@ -1,9 +1,4 @@
-"""The command-line options of the `integration` commands.
-
-`with_integration_options` adds the options that `plan` and `apply` share, and collects their values in one
-`IntegrationOptions`. It also reads the certificate files that they name. The other commands import single options from
-here.
-"""
+"""The command-line options of the `integration` commands."""
 
 from __future__ import annotations
 

@@ -42,7 +42,6 @@ def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime
     Raises Conflict if clients would reject the chain.
 
     Args:
-        leaf_pem: The key's own certificate.
         issuers_pem: Certificates in any order, from which the issuers are picked.
     """
     chain = _build_chain(leaf_pem + issuers_pem, now)
@@ -63,9 +62,7 @@ def root_of(ca_pem: str, now: datetime) -> str:
 def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now: datetime) -> Finding:
     """Check whether clients can verify the certificates that a service sends for this key.
 
-    The chain is bad if clients would reject it, for example because an issuer has expired, and ok if it reaches a root.
-    A chain that breaks off at a missing issuer gets a warning if the key has a known root, or if no intermediate is
-    sent at all. Otherwise it is ok, because the missing issuer is probably the root.
+    A missing issuer above an intermediate is accepted if no root is known, because it is probably the root.
 
     Args:
         sent_pem: The key's certificate, followed by the issuers that the server sends.

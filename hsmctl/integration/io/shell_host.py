@@ -169,12 +169,7 @@ class ServiceHost:
     def service(self, integration: Integration) -> ServiceState:
         """Read the state, processes and worker limits of the integration's service; empty if it has no service.
 
-        Each process is searched for the HSM library among its mapped files. For CloudHSM's JCE provider, any file with
-        `cloudhsm` in its path counts. Worker limits are read only for web servers and proxies (`SERVERS`).
-
-        Args:
-            integration: The recorded set-up of one product on this host, with the name of its service in `unit`, its
-                HSM library in `module`, and its configuration folder in `home`.
+        Worker limits are read only for web servers and proxies.
         """
         if not integration.unit:
             return ServiceState()
@@ -247,7 +242,6 @@ class ServiceHost:
 
         Args:
             what: What the script does, for the error message.
-            variables: The shell variables that are set for the script.
         """
         facts = defaultdict(list)
         output = self.shell.run(what, *(f"{name}={quote(value)}" for name, value in variables.items()), script)

@@ -87,16 +87,11 @@ def file_changes(
 ) -> FileChanges:
     """Return the writes and deletions that turn the old parts on the host into the new ones.
 
-    First every old part is marked for removal: an own file is deleted, and a block is cut out of its file. A new part
-    with the same path then overrides that, so only the parts that are no longer wanted are removed. Files that are
-    already right are left out.
-
     Raises Conflict if a file has damaged markers, or no position for its block.
 
     Args:
         old_parts: The parts as they are installed; empty for a new integration.
         new_parts: The parts as they should be; empty to remove the integration.
-        host_files: The files that exist on the host now, by path.
     """
     changes: dict[str, OwnFile | EditedFile | None] = {}
     for part in (old_part for old_part in old_parts if old_part.path in host_files):

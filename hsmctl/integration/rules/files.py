@@ -51,8 +51,6 @@ def parts_of(
 ) -> tuple[FilePart, ...]:
     """Return the integration's files and blocks in the order in which they are written; none for None.
 
-    The record comes first. It is not `derived`, which means that its content is not compared with the host's copy.
-
     Args:
         pin: The PIN with which the service logs in. The default is enough if the files are not to be written.
         values: The values of the token's environment variables. Missing ones become a placeholder.
@@ -106,7 +104,6 @@ def foreign_files(
 
     Args:
         installed: The integration as the host records it now; None if the host has no record of it.
-        host_files: The files that exist on the host, by path.
     """
     recorded = set(paths_of(installed))
     # The script `run` is hsmctl's if it names the integration's environment file.

@@ -51,9 +51,7 @@ def file_findings(
 def _describe_difference(part: FilePart, file: HostFile | None) -> str:
     """Return what is wrong with a file and what that causes; empty if nothing is.
 
-    A file whose content does not follow from the settings (it is not `derived`) only has to exist. A secret file or a
-    certificate must match exactly, and its lines are never quoted. Any other file must contain each of hsmctl's lines,
-    in any order, and may have more.
+    A secret file or a certificate must match exactly, and its lines are never quoted.
     """
     if file is None:
         return _append_effect(f"{part.path} is missing", part.topic)
@@ -80,9 +78,7 @@ def rights_findings(
 ) -> list[Finding]:
     """Check that no other user can read a secret file or change any of the integration's files.
 
-    A file is `secret` if hsmctl writes it as readable by its owner only. The integration's folder is checked too, and
-    so is `lab_folder`, its private copy of an emulated cluster's keys. Missing files are ignored here. An ACL that
-    grants access is noticed too, because it shows in the group bits of the mode.
+    An ACL that grants access is noticed too, because it shows in the group bits of the mode.
     """
     own_files = [part for part in parts if isinstance(part, OwnFile)]
     own_files.append(OwnFile(path=integration.path(), topic="rights", mode=0o755))

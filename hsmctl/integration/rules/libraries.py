@@ -1,8 +1,6 @@
 """Chooses the library (provider, engine or PKCS#11 module) that connects a server or program to the HSM.
 
-`NEEDS` lists which products each library supports and what it requires. While planning `integration apply`,
-`choose_library` compares that with the software on the host. The requirements follow the CloudHSM user guide, pages
-openssl-library and openssl-provider-library.
+The requirements follow the CloudHSM user guide, pages openssl-library and openssl-provider-library.
 """
 
 from __future__ import annotations
@@ -89,11 +87,8 @@ def choose_library(
 ) -> HsmLibrary:
     """Return the requested library, or else the first one that works with the host's software.
 
-    AWS's own libraries are used for CloudHSM, and those for PKCS#11 otherwise. Raises UsageError if the requested
-    library does not suit the product or token, and Conflict if no library has its requirements met.
-
-    Args:
-        wanted: The library from `--library` or from the existing settings; None to choose one.
+    Raises UsageError if the requested library does not suit the product or token, and Conflict if no library has its
+    requirements met.
     """
     product = integration.product
     candidates = [candidate for candidate, needs in NEEDS.items() if product in needs.products]

@@ -29,8 +29,7 @@ def openssl_parts(integration: Integration, references: Mapping[str, str]) -> It
     The system's configuration is included but never changed, or else every program would use the HSM.
 
     For AWS's provider and engine (`BY_REFERENCE`), cloudhsm-cli generates the reference file, so it is not `derived`: a
-    check cannot compute its content. For pkcs11-provider it is the key's URI as PEM, and the PKCS#11 engine needs no
-    file. HAProxy gets the certificate in the same file.
+    check cannot compute its content.
 
     Args:
         references: The reference files from cloudhsm-cli, by key type, such as `rsa`. Only AWS's libraries use them.

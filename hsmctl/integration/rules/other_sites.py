@@ -362,7 +362,7 @@ class OtherSites:
 
         The operator may really want the existing site to use that key. The advice then has two steps: move hsmctl's
         site to a free port on 127.0.0.1, where it takes no outside traffic, and edit the other site to use hsmctl's TLS
-        settings. If the other listener of NGINX or Apache is not a TLS site, only another port is suggested.
+        settings.
         """
         integration = self.one
         file = printable(other.file)

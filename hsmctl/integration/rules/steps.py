@@ -165,10 +165,6 @@ def host_steps(
 ) -> Iterator[Step]:
     """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
 
-    A service of the lab also gets a copy of the keys in its `lab_folder`. The restart is left out if the host has no
-    such service (`service.known` is false), and in a removal the test is then left out too. Only a web server that
-    stays gets the handshake.
-
     Args:
         files: What is written, by path; None deletes the file.
     """
