@@ -53,10 +53,8 @@ class CertificateNotes(Service):
     def note_client(self, cluster_id: str, state: ClientState) -> tuple[SeenCertificate, ...]:
         """Read, store and return the certificate that each SDK component of a host presents to a cluster.
 
-        A component counts as read if its certificate was parsed, if it has none configured, or if the configured file
-        does not exist (`state.missing`). What was stored for such a component, or for one that is no longer installed,
-        is replaced. A component whose configuration or certificate cannot be read keeps the certificate that was stored
-        for it, and the reading is marked as incomplete.
+        A component whose configuration or certificate cannot be read keeps the certificate that was stored for it, and
+        the reading is marked as incomplete.
         """
         paths = {}
         for component in state.components:
@@ -97,7 +95,6 @@ class CertificateNotes(Service):
         Nothing is stored here: the caller stores them together with its own observation.
 
         Args:
-            memory: What the cluster's history holds so far.
             anchors: The cluster's trust anchors; None if they were not read.
             cli_file: The path and the PEM text of cloudhsm-cli's certificate; None if there is none to store.
         """
@@ -128,11 +125,7 @@ class CertificateNotes(Service):
         otherwise it only adds to them. Those of other users are kept, except for a certificate that this user had and
         no longer has.
 
-        Does nothing for a token that belongs to no known cluster.
-
         Args:
-            replica: The description of the PKCS#11 token: where it is, and which cluster it belongs to.
-            token: The open connection to that token.
             listed: The token's objects, if the caller has listed them already.
             is_whole: False if some objects may be missing from the listing.
             deleted: A certificate that the caller has just deleted, which may be stored under another crypto user too.
@@ -180,9 +173,7 @@ class CertificateNotes(Service):
     def _cli_reading(self, earlier: CertificateReading | None, host: str, path: str, pem: str) -> CertificateReading:
         """Return the host's reading, updated with the current content of cloudhsm-cli's certificate file.
 
-        Other components that use the same path are updated too. If the PEM text cannot be parsed, the earlier
-        certificates stay. One file says nothing about the remaining components, so the reading is complete only if the
-        earlier one was.
+        One file says nothing about the remaining components, so the reading is complete only if the earlier one was.
         """
         earlier_certificates = earlier.certificates if earlier else ()
         components = {"cli", *(old.part for old in earlier_certificates if old.name == path)}

@@ -121,12 +121,7 @@ class ChangePreconditions(Service):
     """Checks a client host and its cluster before a change, and again before each step."""
 
     def preconditions(self, access: AdminAccess, effects: ChangeEffects) -> tuple[Precondition, ...]:
-        """Check the preconditions of a change now. Each can be checked again later.
-
-        Args:
-            access: How the change reaches the cluster: the client host, the admin, and the file for quorum approvals
-                (`bundle`).
-        """
+        """Check the preconditions of a change now. Each can be checked again later."""
         with self.connection.console.open(access.cluster_id, access.host) as console:
             return self.check_with_console(console, access, effects)
 

@@ -94,10 +94,6 @@ class Clusters(Service):
     def plan_create(self, wanted: NewCluster, waivers: Waivers) -> Plan:
         """Plan to create a cluster without HSMs, new or from a backup.
 
-        The mode is the one given, else that of the backup, else FIPS. The preconditions check the subnets, their AZs
-        and the quota of clusters. The plan warns of AZs for which AWS does not list CloudHSM, and of a single subnet.
-        For a restore it also warns of failed restore tests of the backup, and of passwords that were replaced since.
-
         Raises UsageError if CloudHSM never accepts these options, and Conflict if the backup does not exist, is not
         READY or has another mode.
         """
@@ -158,9 +154,7 @@ class Clusters(Service):
     def plan_delete(self, cluster: Cluster, waivers: Waivers) -> Plan:
         """Plan to delete a cluster without HSMs.
 
-        No HSM may still be leaving the cluster, and no KMS key
-        store may use it. A cluster that was activated, and so can have keys, also needs a READY backup. The plan
-        includes the removal of the cluster's own section from the settings.
+        A cluster that was activated, and so can have keys, also needs a READY backup.
 
         Raises Conflict if the cluster still has HSMs.
         """
@@ -231,9 +225,6 @@ class Clusters(Service):
 
     def plan_migrate(self, cluster: Cluster, hsm_type: str, waivers: Waivers) -> Plan:
         """Plan to migrate all HSMs to another type; a change to hsm1.medium is a rollback.
-
-        No HSM may be joining or leaving, and the HSMs must be healthy and hold equal numbers of keys. Except for a
-        rollback, the SDK on the client hosts must also support the new type.
 
         Raises Conflict if the cluster already has this type, or the time for a rollback is over.
         """

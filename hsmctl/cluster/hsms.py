@@ -112,9 +112,8 @@ class Hsms(Service):
     def plan_scale(self, cluster: Cluster, wanted: Mapping[str, int], waivers: Waivers) -> Plan:
         """Plan to reach the `wanted` number of HSMs in each zone, first adding and then removing HSMs.
 
-        `scale_change` chooses the zones to add to and the HSMs to remove; a zone gives up the HSMs with the fewest
-        keys. If the plan both adds and removes, it waits in between until all HSMs have the same number of keys. The
-        last wait for an HSM also gets the expected total (`FinalSize`), so that it can report a different size.
+        If the plan both adds and removes, it waits in between until all HSMs have the same number of keys. The last
+        wait for an HSM also gets the expected total (`FinalSize`), so that it can report a different size.
 
         If the cluster already has these numbers, the plan only waits for HSMs that are still being created.
 
@@ -158,8 +157,6 @@ class Hsms(Service):
 
     def plan_replace(self, cluster: Cluster, name: str, waivers: Waivers, *, keep_ip: bool) -> Plan:
         """Plan to replace an HSM: add a new one, compare the key counts, delete the old one.
-
-        With `keep_ip` the old HSM is deleted first and the new one gets its address.
 
         Raises Conflict if the cluster has no such HSM, or too few HSMs would remain between deletion and creation.
         """
@@ -302,8 +299,6 @@ class Hsms(Service):
         """Build the plan from its steps, adding the quota check, the warnings and the cost.
 
         Args:
-            joining: The number of HSMs that the plan creates.
-            leaving: The HSMs that the plan deletes.
             deletes_first: Whether the deletion precedes the creation, so that no spare quota is needed.
         """
         preconditions: tuple[Precondition, ...] = ()
@@ -396,8 +391,7 @@ class Hsms(Service):
         """Wait until the zone has the wanted number of ACTIVE HSMs, also if CloudHSM replaces one meanwhile.
 
         The wait fails if AWS could not create the new HSM (`check_created`), or if the zone has had too few HSMs for
-        ten minutes on end. The results have the new HSM's address. For the last wait of a scaling, they also say
-        whether the cluster has an unexpected size or DEGRADED HSMs.
+        ten minutes on end.
         """
         creation = HsmCreation.of(step.inputs)
         zone = creation.zone

@@ -31,8 +31,7 @@ class ParkedClusters(Service):
         """Return the backup and the risks of a parked cluster; None unless it is known to be parked.
 
         The journal's operations, the changes that hsmctl has made, are read only if `min_hsms` is not set and so does
-        not state the intent. The backups come from `plane`, the region's cloudhsmv2 API. For a cluster with an ACTIVE
-        HSM, no request is made.
+        not state the intent. For a cluster with an ACTIVE HSM, no request is made.
         """
         if cluster.active_hsms:
             return None

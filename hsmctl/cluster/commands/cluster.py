@@ -296,8 +296,7 @@ def cluster_details(session: Session, cluster: Cluster) -> tuple[ClusterDetails,
     """Return the output of `cluster show`, and warnings about what could not be read.
 
     The "identity" says whether the cluster's HSM hardware was verified during its initialization, according to the
-    record of that initialization. It is UNVERIFIED if the record has a reason for going on without verification,
-    verified if it has `statements` of what was verified, and unknown if it has neither.
+    record of that initialization.
     """
     connection = session.connection
     hsms, health_warnings = hsm_output.read_hsm_rows(session, [cluster])

@@ -81,8 +81,7 @@ def add_hsms(
     def plan() -> Plan:
         """Plan one HSM in each zone of --zone, or else choose zones for --count HSMs.
 
-        Zones in which AWS will probably create no HSM (`avoided`) are never chosen. Of the others, those that the
-        fewest clients fail to reach (`blocked`) come first, and then the emptiest. On a tie, a zone wins that has an
+        Zones that the fewest clients fail to reach come first, and then the emptiest. On a tie, a zone wins that has an
         unused address from before the cluster was parked, that is left without HSMs on purpose (`old_addresses`).
         """
         connection = session.connection

@@ -80,8 +80,6 @@ class CertificateChecker:
         """Return the main fields of a certificate.
 
         For a chain, the fields are those of its first certificate, but the expiry is the earliest in the chain.
-
-        Raises Conflict if the text is not a certificate.
         """
         from cryptography import x509
 

@@ -89,9 +89,6 @@ def can_be_deleted(
 ) -> Precondition:
     """Return the precondition for deleting a backup of a cluster in this region.
 
-    It fails if the cluster is deleted or has no HSMs, if this is the newest READY backup, or if every newer one failed
-    a drill.
-
     Args:
         backups: All backups of the cluster.
         cluster: The backup's cluster; None if AWS no longer lists it.

@@ -61,9 +61,7 @@ class Ownership:
     def owners_of(self, entry: ConfiguredCluster) -> set[str]:
         """Return the ids of the clusters that an entry belongs to.
 
-        The cluster id in the entry decides if none of its addresses is an HSM now, or if that cluster has or last had
-        one of them. Otherwise, and for an entry without an id, the addresses decide: the clusters that have them now,
-        or else those that had them last. The result is empty if nothing is known of the entry.
+        The result is empty if nothing is known of the entry.
         """
         current_owners = {self.current[address] for address in entry.addresses if address in self.current}
         former_owners = {self.former[address] for address in entry.addresses if address in self.former}

@@ -1,8 +1,7 @@
 """Checks options, subnets, zones and quotas before a cluster or an HSM is created.
 
-The planning code passes in what it has read from EC2 and Service Quotas. Except for `check_options`, which raises an
-error, the checks return `Precondition`s, which the plan shows as passed or failed. The limits are from the user guide
-(create-cluster, CloudHSM quotas).
+Except for `check_options`, which raises an error, the checks return `Precondition`s, which the plan shows as passed or
+failed. The limits are from the user guide (create-cluster, CloudHSM quotas).
 """
 
 from __future__ import annotations
