@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -53,6 +55,43 @@ def test_a_job_is_done_in_one_place(pattern: str, place: str) -> None:
     search = ["git", "grep", "-lE", pattern, "hsmctl/*.py", "screens/*.py", ":!hsmctl/lab"]
     files = subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
     assert files == [f"hsmctl/{place}"]
+
+
+INPUT_PARSERS = r"[A-Z_]\w+\.(of|at|all_of)|\w+_of_inputs|removal_of|.*\.(replica|open_token)"
+RAW_INPUT_READERS = {
+    "_names_key_with_problem": "searches all texts of any step",
+    "_named_by": "searches all texts of any step",
+    "has_reason": "the runner declares the name",
+    "step_tags": "the names are the operator's",
+    "typed_commands": "prints them",
+    "without_waiting": "stores all but one",
+}
+
+
+def raw_reads(node):
+    """Yields each `.inputs` that is neither parsed, nor stored again as `inputs=`."""
+    passed_on = []
+    if isinstance(node, ast.Call):
+        passed_on = [node.func, *(node.args if re.fullmatch(INPUT_PARSERS, ast.unparse(node.func)) else ())]
+    elif isinstance(node, ast.keyword) and node.arg == "inputs":
+        passed_on = [node.value]
+    for child in ast.iter_child_nodes(node):
+        is_merged = child in passed_on and isinstance(child, ast.Dict)
+        for part in child.values if is_merged else [child]:
+            is_inputs = isinstance(part, ast.Attribute) and part.attr == "inputs"
+            if is_inputs and child not in passed_on and ast.unparse(part.value) != "token":  # a `ChangedToken`
+                yield part
+            yield from raw_reads(part)
+
+
+def test_inputs_of_steps_and_checks_are_read_through_their_classes() -> None:
+    search = ["git", "grep", "-lF", ".inputs", "hsmctl/*.py", "screens/*.py", ":!hsmctl/base"]
+    readers = set()
+    for file in subprocess.run(search, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split():
+        for statement in ast.parse((ROOT / file).read_text()).body:
+            members = statement.body if isinstance(statement, ast.ClassDef) else [statement]
+            readers |= {getattr(member, "name", file) for member in members if any(raw_reads(member))}
+    assert readers == set(RAW_INPUT_READERS)
 
 
 def test_the_top_level_holds_only_the_agreed_files() -> None:

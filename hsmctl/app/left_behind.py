@@ -14,26 +14,32 @@ from decimal import Decimal
 from functools import partial
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.user_inputs import RoleInputs, UserInputs
 from hsmctl.aws.cluster import Backup, ClusterState
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Blank, Command, OptionValue
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.playbook import Playbook
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, StepRecord, StepResults, StepState
+from hsmctl.change.rules.shared_inputs import StepAccess, StepDrill, StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.backup import BackupAction
-from hsmctl.cluster.rules.hsm_steps import HsmDeletion
-from hsmctl.integration.rules.steps import IntegrationAction
-from hsmctl.key.rules.change_steps import KeyAction
+from hsmctl.cluster.rules.backup import BackupAction, BackupCopyInputs
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
+from hsmctl.integration.key_steps import ServiceCertificateInputs, ServiceKeyInputs
+from hsmctl.integration.rules.steps import IntegrationAction, IntegrationInputs
+from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, spec_of_inputs
 from hsmctl.kms.rules.actions import KmsAction
+from hsmctl.kms.stores import NewStoreInputs
 from hsmctl.recovery.rules.drill_steps import DrillAction
 from hsmctl.status.rules.drill_leftovers import drill_of
 from hsmctl.status.rules.unfinished import hsm_cost
 from hsmctl.sync.repair import RepairAction
 from hsmctl.token.rules.key import PAIRED, Identity, ObjectClass
+from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of
 
 _NO_PRICE = "no known charge"
@@ -130,7 +136,7 @@ class _Leftovers:
                 continue
             try:
                 thing = rules.get(action, _generic_change)(record)
-            except (KeyError, TypeError, ValueError):  # a step of another version, with other inputs
+            except (Conflict, KeyError, TypeError, ValueError):  # a step of another version, with other inputs
                 thing = _generic_change(record)
             if thing:
                 yield replace(thing, certain=done)
@@ -146,7 +152,7 @@ class _Leftovers:
         find the drill any more.
         """
         first = self.operation.steps[0]
-        cluster_id = {**first.step.inputs, **self.operation.found}.get("temporary_cluster")
+        cluster_id = StepDrill.of({**first.step.inputs, **self.operation.found}).temporary_cluster
         if not cluster_id:
             if first.changed:
                 says = "a temporary cluster named hsmctl-drill"
@@ -177,17 +183,17 @@ class _Leftovers:
             )
         for record in (step_record for step_record in steps if step_record.changed):
             action = record.step.action
-            inputs = record.step.inputs
             done = record.state is StepState.DONE
             if action == ClusterAction.CREATE_HSM:
-                hsm = record.found.get(inputs["name"])
-                says = f"HSM {hsm}" if hsm else f"an HSM in {inputs['zone']}"
+                ordered = StepHsm.of(record.step.inputs)
+                hsm = record.found.get(ordered.name)
+                says = f"HSM {hsm}" if hsm else f"an HSM in {ordered.zone}"
                 yield LeftBehind(kind="hsm", says=says, certain=bool(hsm), cost=cost), ClusterAction.DELETE_HSM
             elif action == DrillAction.ADMIT_CLIENT:
-                says = f"a rule for {inputs['peers']} in the security group of {cluster_id}"
+                says = f"a rule for {StepDrill.of(record.step.inputs).peers} in the security group of {cluster_id}"
                 yield LeftBehind(kind="security-group-rule", says=says, certain=done), ClusterAction.DELETE_CLUSTER
             elif action == DrillAction.COMPARE_MANIFEST:
-                says = f"the configuration of cloudhsm-cli for {cluster_id} on {inputs['host']}"
+                says = f"the configuration of cloudhsm-cli for {cluster_id} on {StepAccess.of(record.step.inputs).host}"
                 yield LeftBehind(kind="file", says=says, certain=done), DrillAction.UNCONFIGURE_CLIENT
         yield (
             LeftBehind(kind="cluster", says=f"temporary cluster {cluster_id}", cost=_ONLY_HSMS),
@@ -231,17 +237,16 @@ class _Leftovers:
     def _hsm(self, record: StepRecord) -> LeftBehind | None:
         """Return the HSM that a step has or may have created; None if the step had nothing to create.
 
-        The input "name" is the name of the result under which the step stores the new HSM's id. If the new HSM is ready
-        to replace an old one that is not deleted yet, the old one is returned instead.
+        If the new HSM is ready to replace an old one that is not deleted yet, the old one is returned instead.
 
         If the step may run only while the cluster is UNINITIALIZED, the suggested `hsm remove` overrides the safety
         checks for two HSMs and two zones, which protect nothing there.
         """
         cluster = self.operation.found["cluster_id"]
-        inputs = record.step.inputs
+        inputs = HsmCreation.of(record.step.inputs)
         cost = hsm_cost(self.price)
-        if hsm_id := record.found.get(inputs["name"]):
-            if pending_deletion := self._still_to_replace(inputs["zone"]):
+        if hsm_id := record.found.get(inputs.name):
+            if pending_deletion := self._still_to_replace(inputs.zone):
                 return self._replaced_hsm(pending_deletion, hsm_id)
             # A cluster that is not initialized holds no keys and serves nobody.
             is_uninitialized = record.step.states == {ClusterState.UNINITIALIZED}
@@ -250,7 +255,7 @@ class _Leftovers:
             return LeftBehind(kind="hsm", says=f"HSM {hsm_id} of {cluster}", cost=cost, remove=remove)
         if record.state is StepState.DONE:
             return None  # the zone had enough HSMs
-        says = f"a new HSM of {cluster} in {inputs['zone']}"
+        says = f"a new HSM of {cluster} in {inputs.zone}"
         return LeftBehind(kind="hsm", says=says, cost=cost, check=self._command("hsm list", cluster=cluster))
 
     def _still_to_replace(self, zone: str) -> StepRecord | None:
@@ -282,16 +287,16 @@ class _Leftovers:
         )
 
     def _backup_copy(self, record: StepRecord) -> LeftBehind:
-        source = record.step.inputs["backup"]
-        region = record.step.inputs["region"]
-        says = f"copy of {source} in {region}, which contains all keys and never expires"
+        copy = BackupCopyInputs.of(record.step.inputs)
+        region = copy.region
+        says = f"copy of {copy.backup} in {region}, which contains all keys and never expires"
         if name := self.operation.found.get("copy_id"):
             remove = self._command("backup delete", name, region=region)
             return LeftBehind(kind="backup", says=f"{name}, the {says}", remove=remove)
         return LeftBehind(kind="backup", says=f"a {says}", check=self._command("backup list", region=region))
 
     def _key_store(self, record: StepRecord) -> LeftBehind:
-        name = record.step.inputs["name"]
+        name = NewStoreInputs.of(record.step.inputs).name
         remove = self._command("kms store delete", record.found.get("key_store_id", name))
         return LeftBehind(kind="key-store", says=f"KMS key store {name}", remove=remove)
 
@@ -303,20 +308,17 @@ class _Leftovers:
         return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 
     def _new_key(self, record: StepRecord) -> LeftBehind:
-        """Return a generated key, without a command to delete it if it already replaces an older key.
-
-        A step of an integration names the key pair by its label in the input "key". Other steps have the inputs "id"
-        and "label" in hex, "kind" for the key type, and "on" for the token.
-        """
-        inputs = record.step.inputs
-        if "integration" in inputs:
-            integration = json.loads(inputs["integration"])
-            key_id = {key["label"]: key["key_id"] for key in integration["keys"]}[inputs["key"]]
-            pair = [Identity(object_class, bytes.fromhex(key_id), inputs["key"].encode()) for object_class in _PAIR]
+        """Return a generated key, without a command to delete it if it already replaces an older key."""
+        if self.operation.plan.noun == "integration":
+            integration = json.loads(IntegrationInputs.of(record.step.inputs).integration)
+            label = ServiceKeyInputs.of(record.step.inputs).key
+            key_id = {key["label"]: key["key_id"] for key in integration["keys"]}[label]
+            pair = [Identity(object_class, bytes.fromhex(key_id), label.encode()) for object_class in _PAIR]
             return self._key("key", pair, integration["cluster_id"], integration["token"])
-        classes = _PAIR if inputs["kind"] in PAIRED else (ObjectClass.SECRET,)
-        objects = [_identity(inputs, object_class) for object_class in classes]
-        thing = self._key("key", objects, self.operation.plan.cluster_id, inputs["on"])
+        spec = spec_of_inputs(record.step.inputs)
+        classes = _PAIR if spec.kind in PAIRED else (ObjectClass.SECRET,)
+        objects = [Identity(object_class, spec.key_id, spec.label) for object_class in classes]
+        thing = self._key("key", objects, self.operation.plan.cluster_id, TokenInputs.at(record.step.inputs).name)
         if any(other.changed and other.step.action == KeyAction.RENAME_NEW_KEY for other in self.operation.steps):
             return replace(thing, says=f"{thing.says}, which may have the old key's label by now", remove=None)
         if any(
@@ -327,9 +329,9 @@ class _Leftovers:
         return thing
 
     def _copied_key(self, record: StepRecord) -> LeftBehind:
-        inputs = record.step.inputs
-        copy = _identity(inputs, ObjectClass(inputs["class"]))
-        return self._key(f"the copy of {copy.object_class}", [copy], inputs["to_cluster"], inputs["to"])
+        copy = key_of_inputs(record.step.inputs).identity
+        target = TokenInputs.at(record.step.inputs, "to")
+        return self._key(f"the copy of {copy.object_class}", [copy], target.cluster, target.name)
 
     def _key(self, what: str, objects: Sequence[Identity], cluster: str | None, token: str) -> LeftBehind:
         """Return a key with the command that deletes its `objects`, such as both halves of a pair.
@@ -343,71 +345,69 @@ class _Leftovers:
         return LeftBehind(kind="key", says=f"{what} {objects[0]} on {cluster or token}", remove=remove)
 
     def _user(self, record: StepRecord) -> LeftBehind:
-        if record.step.inputs.get("current"):  # a repair: the user was there before
+        if StepUser.of(record.step.inputs).current:  # a repair: the user was there before
             return _generic_change(record)
-        name = record.step.inputs["name"]
+        name = UserInputs.of(record.step.inputs).name
         cluster = self.operation.found["cluster_id"]
         remove = self._command("user delete", name, cluster=cluster)
         return LeftBehind(kind="user", says=f"user {name} of {cluster}", remove=remove)
 
     def _password(self, record: StepRecord) -> LeftBehind:
-        """Return a changed password, with a warning if its store may still have the old one.
-
-        The input "sink" names the store. The new password is first staged there as pending, then set on the HSMs, and
-        then promoted to be the current one. The warning is for an operation that has stopped before the promotion.
-        """
+        """Return a changed password, with a warning if its store may still have the old one."""
         staging = {step_record.step.action: step_record for step_record in self.operation.steps}.get(
             AccessAction.STAGE_PASSWORD
         )
         if staging is None or self._has_step(AccessAction.PROMOTE_PASSWORD, StepState.DONE):
             return _generic_change(record)
+        user = RoleInputs.of(record.step.inputs)
         says = (
-            f"a new password of {record.step.inputs['name']} on the HSMs, while {record.step.inputs['sink']} may hold"
+            f"a new password of {user.name} on the HSMs, while {user.sink} may hold"
             f" the old one; if the HSMs refuse that, copy the pending password of step {staging.number} there"
         )
         return LeftBehind(kind="change", says=says)
 
     def _hold(self, record: StepRecord) -> LeftBehind:
         """Return the hold that a step has set, which blocks deletions in a cluster until it is released."""
-        cluster = record.step.inputs["cluster_id"]
+        cluster = StepAccess.of(record.step.inputs).cluster_id or self.operation.target
         remove = self._command("sync hold release", cluster=cluster, options={"--reason": self._reason})
         return LeftBehind(kind="hold", says=f"the hold on {cluster}", remove=remove)
 
     def _signing_request(self, record: StepRecord) -> LeftBehind:
-        path = record.step.inputs["path"]
+        path = ServiceCertificateInputs.of(record.step.inputs).path or ""
         remove = shlex.join(("rm", path)) if path.startswith("/") and record.state is StepState.DONE else None
         return LeftBehind(kind="file", says=f"certificate signing request {path}", remove=remove)
 
     def _new_ca(self, record: StepRecord) -> LeftBehind | None:
-        inputs = record.step.inputs
-        if inputs.get("ca") != "new":
+        inputs = CaChoice.of(record.step.inputs)
+        if inputs.ca is not CaKind.NEW:
             return None
-        says = f"the new CA in {inputs['key']} and {inputs['certificate']}; keep it as long as the cluster or a backup"
+        says = f"the new CA in {inputs.key} and {inputs.certificate}; keep it as long as the cluster or a backup"
         return LeftBehind(kind="file", says=says)
 
     def _saved_files(self, record: StepRecord) -> LeftBehind | None:
         if self._has_step(IntegrationAction.DISCARD_SAVED, StepState.DONE):
             return None
-        integration = json.loads(record.step.inputs["integration"])
+        inputs = IntegrationInputs.of(record.step.inputs)
+        integration = json.loads(inputs.integration)
         folder = f"/etc/hsmctl/integrations/.{integration['name']}.before"
         says = f"copies of the previous files in {folder} on {integration['host']}"
-        if record.step.inputs["before"] and not record.step.inputs["removes"]:
+        if inputs.before and not inputs.removes:
             return LeftBehind(kind="file", says=f"{says}; keep them until the service works")
         remove = f"sudo rm -r {shlex.quote(folder)}"
         return LeftBehind(kind="file", says=f"{says}; remove them on that host", remove=remove)
 
     def _written_files(self, record: StepRecord) -> LeftBehind:
-        inputs = record.step.inputs
-        integration = json.loads(inputs["integration"])
+        inputs = IntegrationInputs.of(record.step.inputs)
+        integration = json.loads(inputs.integration)
         says = f"files of integration {integration['name']} on {integration['host']}"
         on_host = {"--host": integration["host"]}
-        if inputs["before"] and not inputs["removes"]:  # removing it would take away what worked before
+        if inputs.before and not inputs.removes:  # removing it would take away what worked before
             return LeftBehind(
                 kind="file",
                 says=f"changed {says}",
                 check=self._command("integration check", integration["name"], options=on_host),
             )
-        if inputs["removes"] and record.state is StepState.DONE:
+        if inputs.removes and record.state is StepState.DONE:
             return _generic_change(record)
         return LeftBehind(
             kind="file", says=says, remove=self._command("integration remove", integration["name"], options=on_host)
@@ -417,10 +417,6 @@ class _Leftovers:
 def _generic_change(record: StepRecord) -> LeftBehind:
     """Describe a step's result by the step's own text, without a command to remove it."""
     return LeftBehind(kind="change", says=f"the result of step {record.number}: {record.step.says}")
-
-
-def _identity(inputs: Mapping[str, str], object_class: ObjectClass) -> Identity:
-    return Identity(object_class, bytes.fromhex(inputs["id"]), bytes.fromhex(inputs["label"]))
 
 
 _CREATIONS = (ClusterAction.CREATE_CLUSTER, ClusterAction.CREATE_HSM, KmsAction.CREATE_STORE, KmsAction.CREATE_KMS_KEY)
@@ -469,10 +465,8 @@ def _find_created(
 def _find_backup_copy(copies: Copies, record: StepRecord, earlier_results: StepResults) -> StepResults | None:
     """Return the id of the step's backup copy, if exactly one copy has appeared since the step began."""
     earlier_ids = earlier_results.get("known_copies", "").split()
-    inputs = record.step.inputs
-    new_copies = [
-        backup for backup in copies(inputs["backup"], inputs["region"]) if backup.backup_id not in earlier_ids
-    ]
+    inputs = BackupCopyInputs.of(record.step.inputs)
+    new_copies = [backup for backup in copies(inputs.backup, inputs.region) if backup.backup_id not in earlier_ids]
     if len(new_copies) == 1:
         return {"copy_id": new_copies[0].backup_id}
     return None

@@ -23,7 +23,7 @@ from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
@@ -159,7 +159,7 @@ class SafetyChecks(Service):
         """Check a precondition again with new data, and apply the operator's waiver if it still fits.
 
         Key counts are read only for the two checks that compare them, and only if the cluster has several HSMs. A
-        precondition with the input `AWAITS_COUNTS` first waits for counts that are newer than `started`, the time at
+        precondition with the mark `awaits_counts` first waits for counts that are newer than `started`, the time at
         which the operation was started or resumed. If some stay older, `with_old_counts` turns a pass into unknown.
 
         A precondition's `waiver` is the option that can override it, and `waived` is the reason that the operator gave.
@@ -178,7 +178,7 @@ class SafetyChecks(Service):
         samples: Outcome[Samples] = Ok({})
         late_ids: Sequence[str] = ()
         if key in _WITH_KEYS and len(safety_checks.existing_hsms(clusters[0])) > 1:
-            if AWAITS_COUNTS in precondition.inputs:
+            if precondition.marks.awaits_counts is not None:
                 samples, late_ids = self.await_counts(clusters[0], started)
             else:
                 samples = self._key_counts(clusters[0])

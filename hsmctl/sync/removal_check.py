@@ -23,7 +23,7 @@ from hsmctl.base.secret import is_stored
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.operations import Playbook
-from hsmctl.change.rules.interlock import AWAITS_COUNTS, LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -191,7 +191,7 @@ class RemovalCheck(Service):
         """Repeat the check of a faulty HSM. If it rests on counts, they must be newer than its start."""
         inputs = LastCopyInputs.of(planned.inputs)
         terms = RepairTerms.of(planned.inputs)
-        may_wait = AWAITS_COUNTS in planned.inputs and self.context.conveniences.late_counts
+        may_wait = planned.marks.awaits_counts is not None and self.context.conveniences.late_counts
         began = self.clock.now()
         if may_wait and terms.hidden_keys is not None:
             self.use(SafetyChecks).await_counts(cluster, began)

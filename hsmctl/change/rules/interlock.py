@@ -15,9 +15,6 @@ UNCHECKED_WAIVER = "--allow-unequal"
 DISCONNECTED_WAIVER = "--allow-disconnected"
 """The option that allows a change on only those HSMs that the client host is connected to."""
 
-AWAITS_COUNTS = "awaits_counts"
-"""The stored name of `CheckMarks.awaits_counts`."""
-
 
 class SafetyCheck(StrEnum):
     """The safety checks. Each value is a `Precondition.key`, which selects the function that repeats the check."""

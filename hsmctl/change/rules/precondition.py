@@ -19,9 +19,6 @@ from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.base.evidence import Grade
 from hsmctl.change.rules.inputs import Inputs
 
-LIMIT = "limit"
-"""The stored name of `CheckMarks.limit`."""
-
 
 @dataclass(frozen=True, kw_only=True)
 class CheckMarks(Inputs):

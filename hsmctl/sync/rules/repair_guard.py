@@ -22,7 +22,7 @@ from hsmctl.base.conveniences import ORDINARY
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import LIMIT
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before
 from hsmctl.host.rules.user import KMS_USER
@@ -112,7 +112,7 @@ class RepairGuard:
         risks = replace(self.risks, copies=copies, failure=self.risks.failure or self._why_not_compared())
         check = no_last_copy(cluster_id, risks, inputs)
         limit = " ".join(self._limits(terms, check.limit))
-        check = replace(check, inputs={**check.inputs, **terms.stored(), LIMIT: limit})
+        check = check.with_inputs(terms).with_inputs(CheckMarks(limit=limit))
         refused = replace(check, holds=False, unknown=False, waiver="", waived="")
         if lacking_ids := self._new_ids(terms) & self._lacking_ids(terms):
             why = f"AWS has filled {some_hsms(sorted(lacking_ids))} from the backup of a faulty HSM"

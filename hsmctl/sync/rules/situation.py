@@ -27,6 +27,7 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
@@ -84,7 +85,7 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
         for record in operation.steps:
             if record.step.action == ClusterAction.CREATE_HSM and record.changed and operation.started_at:
                 purchase = Purchase(
-                    hsm_id=record.found.get(record.step.inputs.get("name", ""), ""),
+                    hsm_id=record.found.get(StepHsm.of(record.step.inputs).name, ""),
                     began=operation.started_at,
                     ended=operation.updated_at or operation.started_at,
                     beside=tuple(record.before.get("known_hsms", "").split()),
