@@ -251,8 +251,6 @@ def compare_counts_step(cluster: Cluster) -> Step:
 def catch_up_step(cluster: Cluster, replaced: str) -> Step:
     """Return the step that waits until a new HSM holds as many token keys as the HSMs that remain.
 
-    If the replaced HSM is the only ACTIVE one, the new HSM is compared with that.
-
     Args:
         replaced: The id of the HSM that is being replaced, whose count may differ.
     """

@@ -186,8 +186,6 @@ def _status_with_csr(cluster_id: str, initialization: Initialization, csr_sha256
 def check_unchanged(cluster_id: str, stored_sha256: str, current_sha256: str, event: str) -> None:
     """Refuse a CSR that differs from the stored one.
 
-    Raises Conflict if the CSR has changed, or there is none yet.
-
     Args:
         event: What happened to the stored CSR, for the message, such as "signed".
     """

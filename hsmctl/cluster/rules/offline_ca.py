@@ -38,8 +38,6 @@ class LaterOptions(Inputs):
 def continuation_command(cluster: Cluster, operations: Iterable[Operation]) -> Command | None:
     """Return the command that continues after the cluster's last pause; None if it never paused.
 
-    The options come from the paused plan.
-
     Args:
         operations: The plans that were started, from the journal, oldest first.
     """

@@ -3,8 +3,6 @@
 A parked cluster's keys are in its last backup, and its clients keep the old addresses. AWS does not say why a cluster
 has no HSMs, or which addresses they had, so both are derived from the setting `min_hsms` and from the journal.
 Operations are passed oldest first.
-
-Checks use `find_parking` to avoid a false alarm. Plans that add HSMs again use `old_addresses` and `address_advice`.
 """
 
 from __future__ import annotations
@@ -61,9 +59,6 @@ def find_parking(
 ) -> Parking | None:
     """Return the backup and the risks of a parked cluster, or None if the cluster is not parked.
 
-    If `min_hsms` is set, the cluster is parked if that is 0. Otherwise the journal must show that hsmctl removed its
-    last HSM.
-
     Args:
         backups: The cluster's backups; None if they were not read.
     """
@@ -83,9 +78,8 @@ def find_parking(
 def _judge_last_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> Parking:
     """Return where the keys of a parked cluster are, and what threatens them.
 
-    Only the newest backup has every key, so an older one does not make up for its deletion. The keys are at risk if
-    there is no backup, if the newest is pending deletion, or if its retention ends within seven days. For a retention
-    under 14 days, the warning begins at half of it, so that a fresh backup causes none.
+    Only the newest backup has every key, so an older one does not make up for its deletion. For a retention under 14
+    days, the warning begins at half of it, so that a fresh backup causes none.
     """
     restorable = [backup for backup in backups if backup.state in _RESTORABLE]
     last = max(restorable, key=lambda backup: str(backup.created), default=None)
@@ -110,15 +104,12 @@ def _is_parked_by_hsmctl(
 ) -> bool:
     """Return whether hsmctl deleted the cluster's last HSM, and the cluster has stayed without HSMs since.
 
-    The journal must have that deletion, and three things must hold:
+    An open operation is disregarded while its HSM is still being created, because the keys are only in the backup until
+    then.
 
-    1. No later operation has created an HSM. An unfinished (OPEN) operation is disregarded while its HSM is still being
-    created, because the keys are only in the backup until then.
-
-    2. The backup of the deleted HSM can still be restored. The operation has its id among its results (`found`).
-
-    3. No backup is newer than both that backup and the operation's last update. A newer one means that the cluster has
-    had HSMs again, and that something else removed them.
+    =
+        A backup that is newer than the operation and its backup means that the cluster has had HSMs again, and that
+            something else removed them.
     """
     parking_operation, later_operations = _last_parking(cluster, operations)
     later_operations = [later for later in later_operations if not _awaits_first_hsm(later, cluster, now)]

@@ -377,15 +377,12 @@ def equal_counts(
 ) -> Precondition:
     """Check that the ACTIVE HSMs hold the same number of token keys, apart from keys that AWS is still copying.
 
-    Each HSM is compared with the fullest one, in both directions. The check fails if any gap has a `size`, and is
-    unknown if an HSM has no recent count.
-
     A doubtful gap makes the result unknown in two cases. With `can_wait` the caller is a waiting step, which asks again
     when there are more counts. And if the counts would reveal a single missing key (`smallest` is 1), the gap is not
     put down to their fluctuation.
 
-    Otherwise the check passes. On a busy cluster the counts show only large gaps, above all the first few counts of a
-    new HSM. The result is then also marked unknown, and says which gaps it can miss.
+    On a busy cluster the counts show only large gaps, above all the first few counts of a new HSM. The result is then
+    also marked unknown, and says which gaps it can miss.
     """
     base = Precondition(
         key=SafetyCheck.COUNTS,
@@ -455,9 +452,8 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
 def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
     """Check that no removed HSM has more keys than every remaining HSM, and so the last copy of some.
 
-    The remaining HSMs are the ACTIVE ones that stay, or else the DEGRADED ones that stay. If all of several HSMs are
-    removed, `leaving.last` takes that part, because the cluster is restored from its backup. HSMs whose creation failed
-    hold no keys and are ignored.
+    If all of several HSMs are removed, `leaving.last` counts as remaining, because the cluster is restored from its
+    backup.
 
     The check fails if a removed HSM is ahead of each remaining one; only --allow-last-copy waives that. It is unknown,
     and refuses, if an HSM has no recent count or such a lead is doubtful; --allow-unequal waives only this case.
