@@ -230,9 +230,6 @@ class StatusChecks(Service):
     def evaluate(self, facts: Facts, options: StatusOptions, deadline: float) -> ClusterStatus:
         """Turn a cluster's facts into its status.
 
-        Two facts are added first, for the advice on passwords: where the refused ones are stored, and the command that
-        stores those of the crypto users whose keys the last check could not list (`unlisted_owners`).
-
         If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
         CloudTrail, so it is not done in advance.
         """
@@ -302,10 +299,7 @@ class StatusChecks(Service):
     ) -> Iterator[_FactQuery]:
         """Yield the reads that make sense for this cluster in its state. `until` limits that of key evidence.
 
-        The journal's operations are read only for a cluster that may be parked without HSMs, or may be waiting for an
-        offline CA. Keys and sessions need an activated cluster with an active HSM; the level CONTROL is CloudWatch's
-        counts, and HOST a client host without a login. Network paths are analysed only if some client has a `source`,
-        which identifies it in AWS.
+        The level CONTROL is CloudWatch's counts, and HOST a client host without a login.
         """
         cluster_id = cluster.cluster_id
         active_hsms = [hsm.hsm_id for hsm in cluster.active_hsms]

@@ -110,9 +110,8 @@ class Timelines(Service):
     ) -> Timeline:
         """Return the events of a cluster between two times.
 
-        Each round runs its queries in parallel. A query returns either events or the queries of the next round. To save
-        time, the likely queries of the second round are started at once in the background; `_run_queries` later finds
-        their results under the same key, `(scope, str(query))`.
+        To save time, the likely queries of the second round are started at once in the background; `_run_queries` later
+        finds their results under the same key, `(scope, str(query))`.
 
         A deleted cluster has events too, but not those of its network interfaces.
 

@@ -213,9 +213,7 @@ def _times_note(finding: StatusFindingRow, page: Page) -> str:
 def _split_advice(advice: str | None) -> Fix:
     """Split advice into its sentence and the command at its end.
 
-    Advice is a string that remembers the plain texts and `Command` objects that it was joined from; `parts_of` returns
-    them. It is split only if it ends in ": " and a command, as in "check again: hsmctl sync check". Any other advice
-    stays whole.
+    For example, "check again: hsmctl sync check". Advice of any other form stays whole.
     """
     *sentence, last = parts_of(advice or "")
     if isinstance(last, Command) and sentence[-1:] == [": "]:

@@ -90,24 +90,7 @@ def _with_consequences(problem: Problem, consequences: tuple[Problem, ...]) -> P
 def _is_consequence(problem: Problem, cause: Problem, facts: Facts) -> bool:
     """Return whether `problem` is a symptom of `cause`, or of the repair of `cause`.
 
-    A check that passed is no symptom, nor is a problem that is worse than `cause` (a lower `rank` is worse). Otherwise
-    the kind of `cause` decides.
-
-    A blocked path explains the other clients that the same resource blocks in the same way, and a check's failure to
-    connect. An expired certificate explains the hosts that report it. A missing metric explains the problems with the
-    same sentence. A host's fault stands for those of other hosts with the same command.
-
-    Any other cause is a failed HSM, or a problem (of an HSM or a key) whose repair replaces an HSM. For these, the
-    first case that applies decides:
-
-    1. A pending problem that is expected while HSMs come and go is a symptom, unless it is about a KMS key store.
-
-    2. While an HSM is joining or leaving, a sync check's finding about its connections is a symptom if it only says
-    that something could not be seen (`NOT_SEEN`). A refused login, for example, is not.
-
-    3. If `cause` is about the HSM itself, `_follows_from_failed_hsm` decides.
-
-    4. If `cause` is about a key, it explains only the hold that was set because of it.
+    A lower `rank` is worse.
     """
     if problem.severity is StatusSeverity.OK or problem.severity.rank < cause.severity.rank:
         return False
@@ -159,16 +142,7 @@ def _has_changing_hsms(facts: Facts) -> bool:
 
 
 def _follows_from_failed_hsm(problem: Problem, failed: Problem) -> bool:
-    """Return whether `failed`, the problem of a failed HSM, explains `problem`.
-
-    It explains that the cluster is degraded, and that there are too few HSMs or AZs, but not that there are too few
-    approvers among the users.
-
-    Any other problem must have the severity UNKNOWN, and be one of three kinds. It concerns the same HSM (`about` names
-    the HSM, key, user or client that a problem is about). Or it says that the last sync check was incomplete, for a
-    reason other than a refused login. Or it is a failure to connect whose checklist has the same next command as the
-    failed HSM's.
-    """
+    """Return whether `failed`, the problem of a failed HSM, explains `problem`."""
     if problem.topic is StatusTopic.STATE:
         return problem.cluster is not None and problem.cluster.state is ClusterState.DEGRADED
     if problem.cause is Cause.TOO_FEW:
@@ -202,9 +176,6 @@ def adjust_for_repairs(
 ) -> tuple[Problem, ...]:
     """Return the problems as they are shown to an operator who is repairing the cluster.
 
-    A repair whose step is under way is marked as running. A problem whose HSM is replaced, and that lacks only the
-    final check, becomes pending.
-
     Args:
         running: The plans that are running now.
         is_checking: Whether a repair's sync check is running now.
@@ -235,12 +206,7 @@ def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
 
 
 def _apply_repair_progress(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
-    """Return the problem with the progress of its repair; unchanged if it has no repair.
-
-    The repair is marked as running if its due step is one of `running_verbs`, such as `hsm add`. If only the final
-    check is left, the problem becomes pending, but only while its evidence (`as_of`) is at most 24 hours old
-    (`RECENT`).
-    """
+    """Return the problem with the progress of its repair; unchanged if it has no repair."""
     repair = problem.remedy.repair
     if repair and repair.due_command_is(*running_verbs):
         problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))

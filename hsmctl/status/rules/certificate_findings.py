@@ -66,9 +66,8 @@ def _own_standing(expiry: CertificateExpiry, facts: Facts) -> CertificateStandin
 def unread_kinds(facts: Facts) -> tuple[CertificateKind, ...]:
     """Return the kinds of certificates that the cluster can have, and that no command has read completely.
 
-    A cluster that is not activated has none. Trust anchors and stored certificates are read once for the cluster, so
-    their readings have an empty host. Client certificates must have been read on every client host, unless the cluster
-    is known to have no trust anchor, and so no mutual TLS. For integrations, one complete reading is enough.
+    Trust anchors and stored certificates are read once for the cluster, so their readings have an empty host. Client
+    certificates do not count if the cluster is known to have no trust anchor, and so no mutual TLS.
     """
     if not has_keys(facts.cluster):
         return ()

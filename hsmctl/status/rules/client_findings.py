@@ -36,9 +36,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
     """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs.
 
-    A path that is degraded because a VPN tunnel or Direct Connect interface is down (`LINK_FAULTS`) is reported as that
-    link's fault. A host in `reach.unassigned` reaches no HSM, and nothing says which cluster it serves; the suggestion
-    is then to check that first.
+    A host in `reach.unassigned` reaches no HSM, and nothing says which cluster it serves; the suggestion is then to
+    check that first.
     """
     for client, verdict_text in reach.verdicts.items():
         verdict = NetVerdict(verdict_text)
@@ -244,9 +243,7 @@ def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
 def judge_availability(facts: Facts) -> Iterator[Problem]:
     """Report the client hosts that refuse every key because the cluster has only one HSM.
 
-    The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second. It is
-    critical, or unknown if it is over a day old. Adding an HSM is suggested only if the cluster is meant to have
-    several (`facts.size`).
+    The SDK's key availability check requires each key on two HSMs, so the problem ends once there is a second.
     """
     if len(facts.cluster.active_hsms) != 1 or (facts.planned and facts.planned.suspends_service(facts.cluster)):
         return

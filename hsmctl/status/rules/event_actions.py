@@ -58,7 +58,6 @@ def join_into_actions(
     Args:
         events: The events of a period, oldest first.
         operations: hsmctl's operations; the events that one of them caused are joined.
-        since: The start of the period.
     """
     events = [_without_harmless_failure(event) for event in events]
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
@@ -118,9 +117,7 @@ def _single_failed_logins(events: Sequence[TimelineEvent]) -> list[TimelineEvent
 def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
     """Join what CloudHSM did by itself, such as creating a network interface, to the event that caused it.
 
-    An event is a follow-up of the newest successful event that can have caused it, if that is at most `_SETUP_SPAN`
-    older. Every other event stays in the result, and may get follow-ups itself. For example, CreateHsm at 10:00 and
-    CN_INIT_TOKEN at 10:04 become one event at 10:00.
+    For example, CreateHsm at 10:00 and CN_INIT_TOKEN at 10:04 become one event at 10:00.
     """
     causes: list[TimelineEvent] = []
     follow_ups: defaultdict[int, list[TimelineEvent]] = defaultdict(list)
@@ -189,12 +186,6 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
 
 def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[TimelineEvent]) -> bool:
     """Return whether a step of the operation caused the event, judging by its time, caller and subject.
-
-    The event must have succeeded while the operation ran, at most `_STEP_SPAN` before one of its records;
-    `SAME_EVENT_SPAN` is a few seconds of tolerance. A call to AWS must have the operation's caller. An entry of the
-    audit log about a key belongs to any plan for keys; other entries must be about a user that the plan changes, which
-    for KMS is kmsuser. Of the journal's other records, those of an initialization ("ceremony") count, and for a plan
-    for keys those of new keys.
 
     Args:
         records: The operation's own events from the journal, oldest first.

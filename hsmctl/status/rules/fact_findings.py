@@ -224,9 +224,7 @@ def _judge_asymmetric_limit(facts: Facts, count: AsymmetricKeys, limit: int) -> 
 def _judge_hsm_limit(facts: Facts) -> Problem:
     """Judge the number of HSMs against `HSMS`, the most that AWS allows in a cluster.
 
-    Being near the limit is no problem if the setting `min_hsms` (`facts.size.hsms`) asks for at least as many HSMs as
-    are active. Otherwise the finding suggests setting it to that number. More HSMs than the limit are no problem
-    either, because the limit evidently does not apply.
+    More HSMs than the limit are no problem, because the limit evidently does not apply.
     """
     count = len(facts.cluster.hsms)
     finding = _judge_limit("HSMs", count, HSMS)

@@ -83,8 +83,6 @@ def key_check_failure(
 ) -> tuple[ExitCode, str] | None:
     """Return the exit code and the reason if a cluster does not meet `--require-keys`; None if it does.
 
-    A known difference gives NO, whichever check has found it. Any uncertainty gives PARTIAL.
-
     Args:
         result: The result of the check that this run has made. Without one, the last check that saw enough stands in.
         max_age: How old that check may be.

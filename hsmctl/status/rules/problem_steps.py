@@ -40,9 +40,7 @@ from hsmctl.token.rules.login_advice import reset_command
 def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
     """Return the problems with their steps. A hold gets its step last, because that depends on the keys' steps.
 
-    The findings of sync checks are passed to `with_next_steps` together, which returns them in the same order. They get
-    a repair only among the first `MOST_DETAILED` problems. A problem of a host that the settings lack gets the advice
-    to dismiss it, and any other the steps for its HSM or the cluster.
+    The findings of sync checks are passed to `with_next_steps` together, which returns them in the same order.
     """
     situation = facts.situation
     problems = [_with_password_step(problem, facts) for problem in problems]
@@ -125,16 +123,7 @@ def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Pro
 
 
 def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Steps:
-    """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`.
-
-    `changing_cluster_steps` gives the steps for an HSM that has failed or is being created or deleted, and nothing if
-    there is none. Only then does the size matter. A cluster that is too small for a KMS key store must grow to the
-    default `IntendedSize`, two HSMs in two zones. One that is smaller than its settings ask for (`facts.size`) can
-    grow, or have its present size declared as intended in its section of the settings.
-
-    A problem with the cluster's state gets the steps of its failed HSMs, if the cluster has users and keys
-    (`in_service`). Any other problem gets no steps.
-    """
+    """Return the steps for a small or degraded cluster. A failed HSM comes first, because it blocks `hsm add`."""
     if problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.KMS:  # no setting changes what KMS needs
         return changing_cluster_steps(situation) or (growth_step(situation, IntendedSize()),)
     if problem.cause is Cause.TOO_FEW and problem.severity is StatusSeverity.PENDING and facts.planned:
@@ -149,9 +138,6 @@ def _cluster_steps(problem: Problem, situation: Situation, facts: Facts) -> Step
 
 def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | None = None) -> Problem:
     """Make these steps the problem's remedy; without steps, return the problem unchanged.
-
-    The first due step that replaces an HSM (`StepAction.REPLACE`) is only the suggestion, and the first other due step
-    is the fix.
 
     Args:
         repair: The numbered list for the terminal UI; by default it is built from the steps.

@@ -137,9 +137,7 @@ def _awaits_first_hsms(facts: Facts) -> bool:
     """Return whether the cluster was just restored, and has either had no HSM yet or is creating some.
 
     A cluster without HSMs may have lost them instead. Deleting an HSM leaves a backup, so the cluster must have no
-    backups. If they could not be read, the answer is False; if they were not requested (None), it is True.
-
-    A cluster with HSMs counts if at least one is being created and all others are ACTIVE.
+    backups.
     """
     if not was_restored_within(facts.cluster, facts.at, FIRST_HSMS):
         return False

@@ -132,9 +132,6 @@ def exit_code(
 ) -> ExitCode:
     """Return the exit code of `status`.
 
-    A known problem (NO) takes precedence over something unknown (PARTIAL). If regions failed and no cluster was read at
-    all, the code is DENIED or UNKNOWN.
-
     Args:
         failed: The errors of the regions that could not be read.
         others: The problems that belong to no cluster.
@@ -154,17 +151,10 @@ def exit_code(
 def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Problem]:
     """Yield all findings. Within one severity, their order here is the order in which they are shown.
 
-    Each `judge_…` function turns one kind of fact into findings. This function only decides which of them to leave out.
-
-    A client's fault is reported once, by its most basic cause. If its network path is blocked, the stored problem that
-    it did not connect (`cut_off_id`) is dropped. If it has any problem with its path, probes or set-up, this run's
-    findings that a check could not connect through it, or had to skip it, are dropped too. So is the finding that no
-    client host was usable, if every host has a problem of its own (`follows_from_hosts`).
+    A client's fault is reported once, by its most basic cause.
 
     A parked cluster has no HSMs on purpose, so `judge_parking` replaces the findings about its state, its HSMs and the
-    age of its backups. A failure to read the backups is still reported.
-
-    The temporary cluster of a running restore test gets a single finding, and is not judged.
+    age of its backups.
     """
     cluster = facts.cluster
     if is_being_tested(cluster, facts.at):
@@ -277,12 +267,7 @@ def _with_comparison(findings: list[Problem], facts: Facts) -> list[Problem]:
 def _is_superseded(finding: Problem, comparison: Comparison) -> bool:
     """Return whether the comparison says the same as a finding, in more detail.
 
-    A comparison that has ended replaces the finding about the last sync check. It also replaces a finding about a key
-    that is known only by name, without a key reference, on an HSM where the comparison has found a problem too. Both
-    stay if they are later than the comparison.
-
-    It replaces key counts that differ only if it saw every key and found a problem. If it found nothing they stay,
-    because one of the two must be wrong.
+    Key counts that differ stay if the comparison found nothing, because one of the two must be wrong.
     """
     if comparison.at is None:
         return False

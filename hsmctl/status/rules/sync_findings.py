@@ -70,7 +70,7 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
     """Yield the findings of this run's evidence, except differences in counts that the `stored` problems explain.
 
     Findings about an HSM that is joining or leaving (`evidence.moving`), or about the state of an HSM, are left to the
-    rules for HSMs. Counts that agree get an OK finding.
+    rules for HSMs.
 
     A stored problem explains nothing if it comes from an incomplete comparison of the HSMs. That is a sync check (it
     has a `verdict`) that read each HSM separately (`Method.READING`), but missed an HSM or some of its objects. Such a
@@ -100,12 +100,7 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
 
 
 def _counts_are_explained(finding: SyncFinding, report: CoverageReport, stored: Sequence[Problem]) -> bool:
-    """Return whether counts differ by no more than the keys or users that are known to be missing.
-
-    Only a finding about counts can be explained, and only if it names the HSMs that are behind or is a mere note about
-    user counts. The difference is that between the highest and the lowest count or, for a lasting gap, the largest one
-    that has lasted. Each stored user that is missing on some HSM (`UserDefect.COVERAGE`) explains one user.
-    """
+    """Return whether counts differ by no more than the keys or users that are known to be missing."""
     is_new_gap_of_users = finding.name == USER_METRIC and finding.severity is SyncSeverity.NOTE
     if finding.kind is not EvidenceKind.COUNT or not (finding.hsms or is_new_gap_of_users):
         return False
@@ -197,9 +192,8 @@ def _cause_of(finding: SyncFinding) -> Cause:
 def _equal_count_findings(facts: Facts, report: CoverageReport) -> Iterator[Problem]:
     """Yield OK findings for the counts that are equal on all HSMs.
 
-    Their grade is only "inferred", because equal counts do not prove equal keys. There are none if a source of evidence
-    has failed, and none for keys while a lasting gap is known. If keys come and go so fast that the counts could hide a
-    small loss, `report.gap_limit` is a sentence that says so, and the finding includes it.
+    Their grade is only "inferred", because equal counts do not prove equal keys. If keys come and go so fast that the
+    counts could hide a small loss, `report.gap_limit` is a sentence that says so, and the finding includes it.
     """
     evidence = report.evidence
     if not evidence.active or evidence.failures:
@@ -256,18 +250,8 @@ def _count_finding(topic: StatusTopic, metric: str, count: int, noun: str, evide
 def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[Problem]:
     """Yield at most one finding about the sync checks themselves: the last one's result, or what they missed.
 
-    The candidates are collected first, and the worst is yielded. They come from three sources:
-
-    A stored verdict without evidence, of a check that did not pass. `_convert_sentence` gives its severity.
-
-    A stored finding about something that a check could not see, such as an unreachable host. It is UNKNOWN. It is
-    dropped if another line of `status` already reports the reason (`_has_own_problem`), or if there is nothing left to
-    read. The latter is so for a cluster that is parked (kept without HSMs on purpose), for one whose settings accept
-    that no host lists its keys (`is_only_counted`), and for an OLD finding (not confirmed for a day) if the cluster has
-    no clients or no HSMs any more.
-
-    The last check itself. It is always OK, even if it failed or was incomplete (`UNFINISHED_VERDICTS`), because what it
-    found is listed as separate problems. So it is shown only if there is no other candidate.
+    The finding for the last check itself is always OK, even if that failed or was incomplete, because what it found is
+    listed as separate problems.
 
     Args:
         clients_with_problems: The clients that already have a problem, which explains a failure to connect through

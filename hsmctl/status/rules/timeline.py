@@ -247,9 +247,7 @@ def audit_log_events(
 def log_remark(log: HsmLog, wanted: Importance) -> str:
     """Return why a log may lack events that are at least as important as `wanted`; empty if it has them all.
 
-    Of a large log, the older entries of frequent opcodes are not fetched; `log.left_out` has these opcodes. For alarms
-    only the `ALARMING` ones matter, and for changes all but those about sessions and session keys. A log is also
-    incomplete if it has more failures than were fetched, or entries that could not be parsed (`format_doubt`).
+    Of a large log, the older entries of frequent opcodes are not fetched; `log.left_out` has these opcodes.
     """
     left_out = dict(log.left_out)
     if wanted is Importance.ALARM:
@@ -275,7 +273,6 @@ def log_note(log: HsmLog) -> str:
 def join_same_events(ordered: Sequence[TimelineEvent]) -> Iterator[TimelineEvent]:
     """Join the entries of several HSMs about the same event at nearly the same time.
 
-    Entries are of one event if their opcode, text and result are equal, and for logins and the like also their user.
     The joined event has the first entry's time, and the user of the entry that knows it best: a logged user before an
     inferred one.
     """
@@ -337,10 +334,6 @@ def _clusters_in(event: CloudTrailEvent) -> set[str]:
 
 def _convert_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool) -> TimelineEvent:
     """Convert an entry of an HSM's audit log.
-
-    It is an alarm if it failed, or if its opcode is `ALARMING`, such as deleting or wrapping a key, and it is not about
-    a session key. Logins and logouts (`SESSIONS`) and entries about session keys have the lowest importance. A response
-    without a number (`NO_CODE`) counts as a failure.
 
     `entry.user` is the user who logs in or out, or who is changed, and `entry.actor` is the user who sent the command.
     So `who` is the former for a login, and otherwise the latter, with the changed user named in the text.
@@ -469,7 +462,6 @@ def _convert_record(record: Mapping[str, Any], says: str, cluster_id: str, calle
     address from which that person was logged in with SSH.
 
     Args:
-        says: The event's text.
         caller: The ARN to use if the record names none.
     """
     person = str(record.get("sudo_user") or record.get("os_user") or "")
