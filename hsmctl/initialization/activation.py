@@ -62,9 +62,8 @@ class Activations(Service):
     def plan(self, cluster: Cluster, first_sink: str, second_sink: str, second_admin: str) -> Plan:
         """Return the plan that activates a cluster and creates a second admin, each with its own sink.
 
-        The steps save the first admin's password, activate the cluster with it, wait for ACTIVE and test the login.
-        Then they save the second admin's password, create that admin and test its login. If no option is given and the
-        settings have a place only for the first admin, there is no second one, as with `cluster up`.
+        If no option is given and the settings have a place only for the first admin, there is no second one, as with
+        `cluster up`.
 
         Raises Conflict if the cluster is not INITIALIZED, or a sink is not empty.
 
@@ -73,7 +72,6 @@ class Activations(Service):
         Args:
             first_sink: Where to save the first admin's password; empty for the place in the cluster's settings.
             second_sink: The same for the second admin.
-            second_admin: The second admin's user name.
         """
         second_admin = check_name(second_admin)
         follows_settings = not first_sink and second_admin == SECOND_ADMIN

@@ -292,9 +292,8 @@ class ClusterUp(Service):
     ) -> UpTarget:
         """Describe what the cluster is to become, with every default resolved, as the input of `up_steps`.
 
-        A host `is_configured` if it has the cluster's addresses and CA already. Such a further host is set up again
-        only if HSMs are added. The main host is also set up if the context's `customer_ca` file is missing, because
-        that step writes it.
+        A host `is_configured` if it has the cluster's addresses and CA already. The main host is also set up if the
+        context's `customer_ca` file is missing, because that step writes it.
         """
         ca_file = self.connection.context_of(cluster).customer_ca
         lacks_ca_file = ca_file is not None and not ca_file.exists()
@@ -360,12 +359,7 @@ class ClusterUp(Service):
     def _host_proofs(
         self, cluster: Cluster, hosts: ChosenHosts, target: UpTarget, steps: Sequence[Step], anchor: str | None
     ) -> Proofs:
-        """Check that the main client host can do the work.
-
-        Its cloudhsm-cli is always checked. If the host is to be set up, its Client SDK must be changeable and not serve
-        another cluster, and its CA files are checked. Its network path is checked if the plan adds HSMs or activates
-        the cluster, or if a host that is to be set up has no rule in the security group.
-        """
+        """Check that the main client host can do the work."""
         host_proofs = self.use(HostProofs)
         zones = new_zones(steps)
         proofs = Proofs()
@@ -473,10 +467,7 @@ class ClusterUp(Service):
     def _find_trust_anchor(self, cluster: Cluster, request: UpRequest, hosts: ChosenHosts) -> str | None:
         """Return the certificate of the cluster's CA, PEM; None for a CA that the plan creates.
 
-        For a cluster that is still to be initialized, it is that of the CA which has already signed the CSR, or else
-        that of the CA in the options. Any other cluster has its CA already. Then the result is the first certificate
-        that is not shown to be of another CA, from the state folder, the options, the original of a restore, the
-        context or the client hosts. A renewed certificate of that CA is preferred, unless only a host has it.
+        A renewed certificate of that CA is preferred, unless only a host has it.
 
         Raises UsageError if a CA must sign and none is given.
 
@@ -554,9 +545,8 @@ class ClusterUp(Service):
     ) -> tuple[PlannedUser, tuple[PlannedUser, ...]]:
         """Return the first admin, and the other users that the cluster may lack; a restore creates none.
 
-        Before activation all users are missing, and each gets the plan's line about its password (`kept`). For an
-        activated cluster, the users that exist are left out if the host is configured and can list them. Otherwise all
-        are planned, because their steps skip a user that exists.
+        For an activated cluster, the users that exist are left out if the host is configured and can list them.
+        Otherwise all are planned, because their steps skip a user that exists.
 
         Args:
             awaits_admission: Whether the plan has yet to allow the host in the security group. An unreachable HSM is
@@ -717,12 +707,7 @@ class ClusterUp(Service):
             )
 
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:
-        """Yield the warnings about the request itself.
-
-        They concern, in order: an unfinished cluster that could be finished instead of a new one; a CA that expires or
-        is yet to be created; unverified hardware; a single admin; crypto users in the settings that the plan does not
-        create; passwords that another cluster has too; and a number of HSMs that is below the present one, or is one.
-        """
+        """Yield the warnings about the request itself."""
         if not cluster.cluster_id:
             for other in filter(needs_activation, self.account.describe_clusters()):
                 options = {"--confirm": other.cluster_id, "--from-backup": ""}

@@ -87,12 +87,10 @@ class Initializations(Service):
     def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
         """Store the cluster's CSR and certificates; `restart` replaces the stored ones.
 
-        Nothing is written if this CSR is stored already. Storing another one resets the progress, so it must be
-        verified and signed again.
+        Storing another one resets the progress, so it must be verified and signed again.
 
         Raises Conflict if there is no CSR yet. Without `restart`, also if the CSR differs from the one that was fetched
-        or signed; `check_unchanged` tests both, and takes an empty stored hash to mean that there is nothing to
-        compare.
+        or signed.
         """
         cluster_id = cluster.cluster_id
         csr_sha256 = self._csr_sha256(cluster)
@@ -195,9 +193,7 @@ class Initializations(Service):
     def plan(self, cluster: Cluster, choice: CaChoice, identity: HardwareCheck, allow_unreachable: str = "") -> Plan:
         """Plan all remaining steps of the initialization: HSM, CSR, verification, signature, submission.
 
-        A cluster without HSMs first gets one, because the CSR comes from it. In that case the CA and the root
-        certificates are checked beforehand. If the CSR is signed already, the plan warns that the stored certificate is
-        submitted, and shows the CA of that one.
+        A cluster without HSMs first gets one, because the CSR comes from it.
 
         Raises Conflict if the cluster is not UNINITIALIZED.
 
@@ -256,8 +252,6 @@ class Initializations(Service):
 
     def certificate_proofs(self, cluster: Cluster, choice: CaChoice) -> Proofs:
         """Return a passed check that describes the certificate to submit, and warnings about its expiry.
-
-        The certificate is the stored one, or else that of an offline CA. The result is empty if there is none yet.
 
         Raises Conflict if the offline CA's certificate breaks a rule of CloudHSM.
         """
@@ -422,12 +416,7 @@ class Initializations(Service):
         return {"signed_sha256": initialization.signed_sha256, "anchor_sha256": initialization.anchor_sha256}
 
     def _run_submit(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Check the certificate, the CA and the connection to the HSM once more, then call InitializeCluster.
-
-        The CA must be the one with which this operation signed, or else the one that was confirmed with the plan. The
-        connection is tested from the host that is to activate the cluster, unless there is none or the operator has
-        waived that check.
-        """
+        """Check the certificate, the CA and the connection to the HSM once more, then call InitializeCluster."""
         cluster = self.account.cluster(results["cluster_id"])
         self._check_may_submit(cluster)
         cluster_id = cluster.cluster_id

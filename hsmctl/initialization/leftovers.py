@@ -1,8 +1,7 @@
 """Reports what a deleted cluster leaves behind, with the commands to remove it. Nothing is removed here.
 
 The leftovers are backups, stored passwords, security groups and their rules, and client hosts that are still configured
-for the cluster. `playbook.py` adds this search to the step that waits for the deletion. Each `_find_*` method yields
-one line of text for each leftover of its kind.
+for the cluster. `playbook.py` adds this search to the step that waits for the deletion.
 """
 
 from __future__ import annotations
@@ -53,8 +52,7 @@ class Leftovers(Service):
     def wait_and_report(self, wait: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Wait for the deletion, then return one step result for each leftover.
 
-        The results are sentences under keys such as `left_backups_0`. What cannot be read is reported as not checked,
-        and does not fail the operation.
+        What cannot be read is reported as not checked, and does not fail the operation.
 
         Args:
             wait: The function that normally runs this step, and waits until the cluster is deleted.

@@ -61,15 +61,9 @@ class NewClusterSettings(Service):
         """Return the original's users, password sources and CA where the restored cluster's would differ.
 
         A restored cluster has the users, passwords and CA of its backup, so it needs the original's settings for them.
-        Nothing is inherited that the restored cluster's section sets itself. Return None if nothing differs.
 
-        Each user with a password source in the original's settings is decided by the first case that applies:
-
-        1. The restored cluster's section names a source for the user, or both clusters have the same source. Nothing
-           is inherited.
-        2. The context's source contains `{cluster}`, so each cluster has a source of its own. The original's source is
-           inherited only if the restored cluster's is known to be empty and the original's may hold the password.
-        3. Otherwise the original's source is inherited.
+        If the context's source contains `{cluster}`, the original's is inherited only if the restored cluster's is
+        known to be empty and the original's may hold the password.
 
         For example, the context has `file:{cluster}.pin`, and "orders" is restored as "copy". If only orders.pin
         exists, "copy" inherits `file:orders.pin`. If copy.pin holds a password, or neither file does, it inherits no
@@ -135,9 +129,7 @@ class NewClusterSettings(Service):
     def _may_hold_password(self, source: Source, user: str) -> bool:
         """Return False only if the source is known to hold no password for the user.
 
-        Two kinds of source are not read, and count as holding one. `place_of` returns an empty string for a prompt, and
-        `FROM_CONTEXT` for a source that hsmctl cannot write to, such as a command. For any other source it returns the
-        source as text, which `storage` opens.
+        A prompt, and a source that hsmctl cannot write to, are not read, and count as holding one.
         """
         passwords = self.use(Passwords)
         source_text = passwords.place_of(source, user)

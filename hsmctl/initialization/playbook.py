@@ -29,10 +29,6 @@ class AllClusterSteps(Service):
     def playbook(self) -> Playbook:
         """Return the combined playbook.
 
-        It starts from the basic steps for clusters and HSMs. `RemovalCheck` and `ReachCheck` add the checks that
-        deleting an HSM loses no last copy of a key and cuts off no client. The step that waits for a cluster's deletion
-        is wrapped, so that it then reports what is left, such as backups and security group rules.
-
         `risk` gives the warning for an operation that stops between initialization and activation, when anyone who
         reaches the HSM can set the admin's password.
         """

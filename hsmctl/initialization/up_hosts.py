@@ -92,24 +92,8 @@ class UpHosts(Service):
     def choose(self, cluster: Cluster, *, may_switch: bool) -> ChosenHosts:
         """Choose the cluster's main host and its other hosts, and say why the rest are left out.
 
-        The hosts are taken in the order of the settings, and a second name for the same client is ignored. The first
-        rule that applies to a host decides:
-
-        1. It cannot be read. It is left out if another host is the main one. A cluster that needs activation must have
-        its main host before it in the list. Otherwise its error is raised.
-
-        2. It has entries for another cluster and is not configured for this one. It is left out, unless it may and can
-        be switched.
-
-        3. It may belong to another cluster (`_why_maybe_in_use`). It is left out, unless it is the first host or may be
-        switched.
-
-        4. It has cloudhsm-cli, and there is no main host yet. It becomes the main host.
-
-        5. It needs a change, but hsmctl cannot write its files (`state.locked` says why). It is left out.
-
-        Every remaining host is one of the others. If no host qualifies as the main one, the first is returned all the
-        same, and `change_checks` can refuse the plan.
+        If no host qualifies as the main one, the first is returned all the same, and `change_checks` can refuse the
+        plan.
 
         Raises Conflict if the context has no client host for the cluster.
 
@@ -244,12 +228,7 @@ class UpHosts(Service):
         return paths
 
     def _why_maybe_in_use(self, host: UpHost, cluster: Cluster) -> str:
-        """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it.
-
-        A host that is already configured for this cluster is never in doubt. Any other is if the settings list it for
-        another cluster and not for this one, or if `sign_of_use` finds a reason: an unreadable configuration file, a
-        side file that names another cluster, or addresses without a cluster id on a host that trusts another CA.
-        """
+        """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it."""
         if host.is_configured:
             return ""
         if host.name not in self._listed_names(cluster):

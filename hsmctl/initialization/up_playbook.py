@@ -324,11 +324,9 @@ class UpSteps(Service):
     def check_sync(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Run a sync check through the client host alone, because CloudWatch has no counts of new HSMs yet.
 
-        The level HOST reads what needs no login, such as users, and LOGIN lists keys as a crypto user. Keys are not
-        listed if the cluster has only one HSM and the host's key availability check would refuse them.
+        Keys are not listed if the cluster has only one HSM and the host's key availability check would refuse them.
 
-        The results have the verdict under `sync_check`, and warnings under the keys defined above. If a restored
-        cluster's only problem is that it refuses passwords, that is such a warning and no error.
+        If a restored cluster's only problem is that it refuses passwords, that is such a warning and no error.
 
         Raises Partial if the HSMs differ, or not all of them were read.
         """

@@ -94,9 +94,8 @@ class UpResumption(Service):
     def may_replace(self, operation: Operation) -> bool:
         """Return whether a new plan can take over without buying anything twice.
 
-        That is so if the journal shows that no creation is under way (`may_be_replaced`). Otherwise AWS must already
-        list every cluster and HSM that the operation has created, so that the new plan sees them. An UNCERTAIN creation
-        has no id to look for, so the answer is then no.
+        If a creation is under way, AWS must already list every cluster and HSM that the operation has created, so that
+        the new plan sees them. An UNCERTAIN creation has no id to look for, so the answer is then no.
         """
         if may_be_replaced(operation):
             return True

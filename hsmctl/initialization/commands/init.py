@@ -170,12 +170,8 @@ def _stored_text(option_value: object) -> str:
 def _parse_token_ca_options(session: Session, options: Mapping[str, str]) -> CaChoice:
     """Return a CA whose key is on a PKCS#11 token or in another cluster.
 
-    --ca-token is the name of one of the context's tokens, or the name or id of a cluster. `KeyName.parse` and
-    `replicas.token` are called only for their errors, so that a wrong name is refused before anything is done.
-
-    Raises UsageError if the options do not fit together, or the key's name cannot be parsed.
-
-    Raises Conflict if the context has no such token.
+    `KeyName.parse` and `replicas.token` are called only for their errors, so that a wrong name is refused before
+    anything is done.
     """
     if "ca_key" not in options or "ca_key_out" in options or "signed_cert" in options:
         raise UsageError(

@@ -1,8 +1,6 @@
 """`cluster up`: create, restore or finish a cluster so that applications can use it.
 
-The command collects its options in an `UpRequest`. If an earlier run for the same cluster was interrupted, it resumes
-that operation or abandons it for a new plan. Otherwise `ClusterUp` plans the missing steps, and `run_change` confirms
-and runs them. The exit code says "partial" if something is left to do, such as a signature by an offline CA.
+The exit code says "partial" if something is left to do, such as a signature by an offline CA.
 """
 
 from __future__ import annotations

@@ -251,12 +251,7 @@ def _read_pem_blocks(path: Path) -> str:
 
 
 def _read_as_pem(path: str, read: Callable[[Path], str] = read_certificates) -> str:
-    """Read a file with `read` and return PEM text; files saved on Windows and DER certificates work too.
-
-    Raises Conflict if the file cannot be read.
-
-    Raises UsageError if it is damaged.
-    """
+    """Read a file with `read` and return PEM text; files saved on Windows and DER certificates work too."""
     try:
         return read(Path(path))
     except OSError as error:

@@ -34,9 +34,7 @@ class OtherUse:
 def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection[str] = ()) -> OtherUse:
     """Return what the host is configured for besides this cluster.
 
-    Only readable files that a configure tool writes are considered. An entry without a cluster id counts as this
-    cluster's if it has one of its addresses. `UNCONFIGURED`, the placeholder address of a newly installed SDK, is no
-    use.
+    `UNCONFIGURED`, the placeholder address of a newly installed SDK, is no use.
 
     Args:
         unused_addresses: Addresses that no cluster uses any more, which are ignored.

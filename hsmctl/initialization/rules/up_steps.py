@@ -168,9 +168,6 @@ def needs_activation(cluster: Cluster) -> bool:
 def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     """Return the steps that are left. The last is the sync check, or the export of the CSR for an offline CA.
 
-    If the CA is offline and its certificate for the cluster (`signed`) is not given yet, the plan only creates the
-    cluster and its first HSM, verifies the hardware and exports the CSR.
-
     Raises Conflict if the cluster's state leads to no usable cluster, or AWS could not create one of its HSMs.
     """
     if cluster.state not in (*_INACTIVE, ClusterState.ACTIVE, ClusterState.UPDATE_IN_PROGRESS):
@@ -240,9 +237,8 @@ def new_zones(steps: Iterable[Step]) -> set[str]:
 def _cluster_steps(cluster: Cluster, target: UpTarget) -> Iterator[Step]:
     """Yield the steps that come before the first HSM, as far as they are needed.
 
-    They create the cluster, wait for it, and open its security group to the client hosts. A cluster that is restored
-    from a backup keeps its old CA. If AWS does not show its certificate yet, the CA that the operator gave (`pem`)
-    cannot be checked while planning, so a step does that.
+    A cluster that is restored from a backup keeps its old CA. If AWS does not show its certificate yet, the CA that the
+    operator gave (`pem`) cannot be checked while planning, so a step does that.
     """
     if not cluster.cluster_id:
         yield create_cluster_step(target.new)
