@@ -61,8 +61,6 @@ class CliSession:
         """Wrap a channel for one user.
 
         Args:
-            channel: Runs the commands: in an interactive session if the host has one, or else each in a process of its
-                own that logs in again ("single commands").
             checks_availability: Whether the SDK's key availability check, which needs two HSMs, applies to this user.
         """
         self._channel = channel
@@ -341,9 +339,6 @@ class CliSession:
         """Raise Conflict if the key availability check applies and only one HSM is connected.
 
         cloudhsm-cli would fail too, but only after a long wait.
-
-        Args:
-            what: The command to name in the error.
         """
         if self._checks_availability and len(self.known_hsms()) < NEEDED_HSMS:
             why = "cloudhsm-cli is connected to one HSM, and its key availability check needs two HSMs"

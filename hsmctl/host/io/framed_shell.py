@@ -165,8 +165,6 @@ class FramedShells:
 
         Args:
             start_shell: Starts `sh` on the host before a deadline.
-            no_shell_fix: The hint in the error for a host that gives no shell.
-            terminal_fix: The hint in the error for a host that runs every shell in a terminal.
             runs_in_terminal: Allow `run` in such a shell. `open_process` is always refused there.
         """
         self._host = host
@@ -282,12 +280,7 @@ class FramedShells:
         return None
 
     def _acquire_shell(self, deadline: float) -> FramedSession:
-        """Return an idle shell, or start a new one.
-
-        A new shell prints the marker and the output of `_LIST_PROGRAMS`, which is kept in `_programs`. If that has the
-        word `terminal`, the host has put the shell into a terminal. Such a shell is refused, unless `runs_in_terminal`
-        allows it; then its echo and output processing are turned off.
-        """
+        """Return an idle shell, or start a new one."""
         while (shell := self._take_idle()) is not None:
             if shell.running:
                 return shell

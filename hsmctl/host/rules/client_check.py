@@ -390,9 +390,8 @@ def _check_file_mode(component: Component) -> Finding:
 def _check_addresses(entry: ConfiguredCluster, client: ExpectedClient) -> tuple[FindingLevel, str]:
     """Compare the configured addresses with those of the cluster's HSMs.
 
-    It is BAD if there are none, if one belongs to another cluster, or if none is an HSM of this cluster. Outdated or
-    missing addresses beside a correct one give only a warning, because a client learns the other HSMs from the first
-    that answers. An HSM that is being deleted need not be configured.
+    Outdated or missing addresses beside a correct one give only a warning, because a client learns the other HSMs from
+    the first that answers.
     """
     configured = set(entry.addresses)
     expected = set(expected_addresses(client.hsms, entry.addresses))

@@ -214,8 +214,7 @@ def remaining_approvers(users: Sequence[HsmUser], without: str) -> tuple[str, ..
     """Return the approvers who can be relied on once the user `without` is no longer one.
 
     AWS does not say whether a locked admin can approve, so locked admins are left out. They do count if `without` is
-    locked too, because otherwise two locked admins would keep each other from being unlocked. A user is taken as locked
-    unless cloudhsm-cli reports the text `false`.
+    locked too, because otherwise two locked admins would keep each other from being unlocked.
     """
     locked_names = {user.name for user in users if user.locked != "false"}
     others = [name for name in approvers(users) if name != without]

@@ -72,7 +72,7 @@ def judge_serving(configuration: ClientConfiguration, cluster: Cluster, clusters
     """Judge a configuration: one of its addresses must be an HSM of the cluster, and none an HSM of another.
 
     Addresses that are missing or out of date do no harm, because a client learns the other HSMs from the first one that
-    answers. The entry that is judged is the one with the cluster's id, or the only entry if that has no id.
+    answers.
 
     If none of its addresses is any cluster's HSM, the verdict is "stranded", so that hints advise to update them. An
     entry without a cluster id is not called stranded while another activated cluster has no HSMs, because it may have
