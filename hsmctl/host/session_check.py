@@ -50,9 +50,6 @@ def change_obstacles(
     """Return the `session_obstacles` of a change, with the MFA and the approvals that it needs.
 
     Args:
-        console: cloudhsm-cli on the host of the change.
-        user: who logs in.
-        role: the role of that user.
         lines: the commands after the login.
         service: the quorum service that may have to approve each command.
     """

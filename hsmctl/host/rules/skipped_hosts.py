@@ -38,25 +38,10 @@ def skipped_host(
 ) -> SkippedHost | None:
     """Describe why a host was skipped; None if it is not a host of this cluster.
 
-    The first of these cases that applies decides:
-
-    1. `NotServing`: the host's client configuration was read and is not for the cluster; `verdict` says why. The result
-    is None without a verdict, or if the configuration is for other clusters. Otherwise the host is broken if it is
-    stranded or has no address yet.
-
-    2. `Overtaken`: the host is broken. It may also just be stopped, unless it had answered before (`serves`).
-
-    3. The host has the cluster's addresses, which `WrongCa` implies too, and then gets no connection or a device error.
-    It is broken and cut off.
-
-    4. After any other error the host is broken if it serves the cluster, or if the error is about its connection,
-    access or settings.
-
     `Unprepared` never makes a host broken or cut off: it only lacks something that hsmctl's key operations need, such
     as Python.
 
     Args:
-        name: The name of the client host.
         serves: Whether the host had been found to be configured for the cluster before it failed.
         has_other_hosts: Whether the cluster has more client hosts, which a fix may then cover too.
     """
