@@ -123,10 +123,6 @@ class ObjectReader:
         The template is an array of CK_ATTRIBUTE as plain words, three for each: type, address and length. So `[2::3]`
         are the lengths, which the library overwrites. The buffer has one byte for each flag, then the values in the
         order of `_VALUES`.
-
-        Args:
-            get_attribute_value: The library's C_GetAttributeValue.
-            session: The handle of the session.
         """
         self._function = get_attribute_value
         self._sleep = sleep
@@ -214,14 +210,12 @@ class ObjectReader:
     def _describe(self, handle: int, layout: _Layout, fetched: tuple[bytes, ...]) -> dict[str, Any]:
         """Convert an object's raw values to its entry in a listing, and read missing ones separately.
 
-        A value is None if the single call did not return it, for example because it is larger than its buffer. Only
-        those that the entry needs are read again: the id, the label and the parts of the fingerprint. A certificate's
-        part is `value`, its CKA_VALUE, which is never in the single call.
+        A value is None if the single call did not return it, for example because it is larger than its buffer. A
+        certificate's part is `value`, its CKA_VALUE, which is never in the single call.
 
-        `attributes` and `unknown` are sums of `BITS`. `bits` comes from CKA_VALUE_LEN, or else from the modulus.
-        `material` is `{"kind", "digest"}`: the digest of the public parts if the type has some and all were read, else
-        the check value, else None. An EC key can also have a `pair_hint`. A key without id and label whose
-        fingerprint is a digest has its check value in `search_value`.
+        `attributes` and `unknown` are sums of `BITS`. `material` is `{"kind", "digest"}`: the digest of the public
+        parts if the type has some and all were read, else the check value, else None. An EC key can also have a
+        `pair_hint`. A key without id and label whose fingerprint is a digest has its check value in `search_value`.
         """
         names, _, attributes, unknown = layout
         values = self.values = _NO_VALUES.copy()
@@ -369,7 +363,7 @@ def _pair_hint(object_class: int | None, values: Mapping[str, bytes | None]) -> 
 
     A public key's own fingerprint is the digest of its point, and a private key's is its check value. CloudHSM shows
     both values on both halves. So a public key's hint is its check value, and a private key's is the digest of its
-    point. The result is None if the token does not show that value.
+    point.
     """
     if object_class != _CKO_PRIVATE_KEY:
         return _check_value(values)

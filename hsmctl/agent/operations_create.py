@@ -231,9 +231,6 @@ def _int_argument(args: Mapping[str, Any], name: str) -> int:
 def _generate_objects(session: pkcs11.Session, args: Mapping[str, Any]) -> tuple[Any, ...]:
     """Generate a secret key or a pair, and return `(secret,)` or `(public, private)`.
 
-    `size` is the number of bits for the kinds `aes`, `generic` and `rsa`, a name in `EC_CURVES` for `ec`, and a name in
-    `_ML_DSA` for `ml-dsa`. The kinds `ed25519` and `x25519` ignore it.
-
     If the request has `attributes`, only the uses in them are on. Otherwise the key gets the default uses of its type,
     except a generic secret, which gets none.
     """
