@@ -22,9 +22,6 @@ def check_clients(
     """Check the client hosts of a cluster, and return the findings or the error of each by its name.
 
     A host that is configured for another cluster is left out, unless the settings of this cluster list it.
-
-    Args:
-        seconds: The time limit of the check.
     """
     from hsmctl.access.client_checks import ClientChecks
     from hsmctl.host.rules.client_check import ClientAspect

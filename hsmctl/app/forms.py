@@ -77,9 +77,6 @@ class _FormOutput(Output):
 def form(path: Sequence[str]) -> Form:
     """Return the form of a command, such as `key generate`.
 
-    It has a field for each parameter, except the options that all commands have (`Shared`) and those that the UI
-    handles. A command with --break-glass is one that changes something, and a command with --confirm makes a plan.
-
     Raises Conflict if there is no such command.
     """
     command = _find_command(path)
@@ -113,17 +110,13 @@ def command_in(typed: Sequence[str]) -> tuple[str, ...]:
 def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     """Run the command with the filled-in values and return its output or its plan.
 
-    The command gets a `Session` like that of the command line, but with the UI's connection and an output in memory. A
-    command that makes a plan passes it to the session's `hand_over` and returns without running it.
+    A command that makes a plan passes it to the session's `hand_over` and returns without running it.
 
     Typed passwords that a login has refused are forgotten first, so that they are asked for again. Secrets that were
     entered for this change are forgotten afterwards, unless there is a plan, which still needs
     them.
 
     Raises UsageError if the command refuses the values, and any other HsmctlError that the command raises.
-
-    Args:
-        filled: The entered values of each field, by its name.
     """
     if any(
         value == "-" for field in form.fields if field.kind is FieldKind.FILE for value in filled.get(field.name, ())
@@ -200,8 +193,7 @@ def _make_field(parameter: click.Parameter) -> Field:
     """Make a field from a command's parameter. One that reads standard input by default becomes required.
 
     `default` is the value that the command takes if it gets none. `usual` only describes what an empty field means, and
-    mostly comes from the "Default: …" of the help text. For a single choice, the choice that equals `default`, or
-    without one `usual`, becomes the field's default.
+    mostly comes from the "Default: …" of the help text.
     """
     is_option = isinstance(parameter, click.Option)
     default = parameter.default if isinstance(parameter.default, str) and parameter.default != "-" else ""

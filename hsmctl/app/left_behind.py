@@ -107,9 +107,7 @@ class _Leftovers:
     def list_for_steps(self) -> Iterator[LeftBehind]:
         """Yield what each step leaves behind, last step first. Deletions leave nothing.
 
-        A step counts if it has or may have changed something, or if it is done and has a rule below. A step without a
-        rule is described by its own text. A rule returns None if nothing is left. The thing is certain to exist only if
-        the step is done.
+        A rule returns None if nothing is left. The thing is certain to exist only if the step is done.
         """
         rules: Mapping[str, Callable[[StepRecord], LeftBehind | None]] = {
             ClusterAction.CREATE_CLUSTER: self._cluster,
@@ -143,10 +141,6 @@ class _Leftovers:
 
     def list_for_drill(self) -> Iterator[LeftBehind]:
         """Yield the parts of a drill that have not been deleted yet.
-
-        If the temporary cluster's id was never recorded, only a possible cluster is yielded, and only if the first step
-        was begun. Otherwise each part is listed until the step that deletes it is done; while that step is uncertain,
-        the part only possibly exists.
 
         One `recovery clean` removes all parts. It is not suggested once the backups are deleted, because it could not
         find the drill any more.

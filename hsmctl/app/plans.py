@@ -76,8 +76,7 @@ _NEXT_BY_NOUN: Mapping[str, Command] = {
 def next_command(session: Session, plan: Plan, step_results: Mapping[str, str]) -> str:
     """Return the command that shows or continues the work of a finished plan.
 
-    The tables above give the default. It is replaced where it could not work or would show the wrong thing. A `client`
-    plan without an AWS `account` has only installed packages for key operations.
+    A `client` plan without an AWS `account` has only installed packages for key operations.
 
     Args:
         step_results: The results of the plan's steps, such as the id of a new cluster.

@@ -200,9 +200,7 @@ def run(
 ) -> int:
     """Run one command line and return its exit code.
 
-    The functions that are passed to `Session` come from the feature packages, and add their checks and warnings to any
-    command's plan; this function only wires them in. `service` is the name that starts a line of `-o nagios`, and
-    `names_lab` says whether the run uses the lab.
+    `service` is the name that starts a line of `-o nagios`, and `names_lab` says whether the run uses the lab.
 
     Raises BrokenPipeError if the reader of standard output closed the pipe.
 

@@ -405,8 +405,7 @@ def _setting_rows(name: str, value: object) -> Iterator[tuple[str, str]]:
     """Yield the dotted key and the text of a setting, or of each setting that is nested in it.
 
     The UI's settings become `ui.theme`, a cluster's section `cluster.orders.user`, and a list of tokens, clients,
-    accounts or waivers `tokens[0].name`. Settings that a cluster inherits are left out, and so are the flags of list
-    entries that are off.
+    accounts or waivers `tokens[0].name`.
     """
     if isinstance(value, Ui):
         yield from ((f"{name}.{key}", _value_text(setting) or _NOT_SET) for key, setting in _field_values(value))
