@@ -201,7 +201,7 @@ class Account:
         """Return the cluster `cluster_id`, or else the context's cluster that has this HSM.
 
         If the context has only one cluster, it is returned even without such an HSM, which is left to the caller to
-        report. If several clusters have the HSM, as with an address in two VPCs, `cluster_or_only` decides.
+        report.
 
         Raises Conflict if the context has several clusters and none has the HSM, or no single cluster can be chosen.
 

@@ -118,9 +118,6 @@ class AwsPassword:
     def put(self, secret: Secret) -> None:
         """Store the password with the user's name, as AWS's samples do, at a location without a value.
 
-        A pending or replaced password is stored as `replace` does. A parameter or secret is created. If the secret
-        exists already, or is named by an ARN, it gets the password as its value, provided that it still has none.
-
         Raises Conflict if the location has a value, and Denied if IAM or KMS refused.
         """
         self.check_free()

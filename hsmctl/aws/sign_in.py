@@ -60,7 +60,6 @@ class SignIn(Credentials):
         Args:
             new_session: Creates a botocore session, which reads AWS's files anew.
             ask: Prompts the operator for an MFA code.
-            roles: The cache for the credentials of assumed roles.
         """
         super().__init__("", "")
         self._new_session = new_session
@@ -102,10 +101,8 @@ class SignIn(Credentials):
     def retry_if_renewed(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
         """Handle botocore's event `needs-retry`: repeat a refused request if there are newer credentials.
 
-        After the first try, the credentials are loaded again if AWS says that they may have expired, or if it does not
-        know a key that came from a file. The request is repeated only if that gives another access key. That is safe
-        for changes too, because AWS has not accepted the request. Any such refusal gets a hint under the key `FIX` of
-        the response, for the later error message.
+        That is safe for changes too, because AWS has not accepted the request. Any such refusal gets a hint under the
+        key `FIX` of the response, for the later error message.
 
         Returns the seconds to wait before the retry, or None for no retry.
 
