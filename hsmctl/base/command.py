@@ -192,15 +192,7 @@ class Command(Advice):
         )
 
     def in_context(self, context: ShellContext) -> Command:
-        """Return the command with the options of this context, unless it already has another context.
-
-        A command whose context has the same options gets the new context, which may know more cluster names. A command
-        with other options belongs to another context, and stays as it is.
-
-        A command without a context gets this one, and may take more from the running command, `context.typed`. With
-        `repeats` and the same verb, it becomes a corrected copy of that command. Otherwise, if both work on one token,
-        it inherits the --on and --crypto-user that the operator typed.
-        """
+        """Return the command with the options of this context, unless it already has another context."""
         if self.context is not None and self.context.options == context.options:
             return self.with_changes(context=context)  # which may know the cluster's name by now
         if self.context is not None:
@@ -362,9 +354,7 @@ def join_text(separator: str, texts: Iterable[str]) -> str:
 def advice_lines(label: str, text: str) -> list[str]:
     """Format advice behind a label such as `hint: `. A command ends its line, so that it can be pasted alone.
 
-    After a command, the text is broken at a comma that directly follows it, or else before the next clause that begins
-    with or, if, then or else. So "COMMAND, then wait" gives the lines "COMMAND" and "then wait", the second one
-    indented.
+    For example, "COMMAND, then wait" gives the lines "COMMAND" and "then wait", the second one indented.
     """
     lines = [label]
     has_command = False
@@ -433,14 +423,8 @@ def _words(
 ) -> list[str]:
     """Return the words after the verb, unquoted.
 
-    The cluster becomes the first argument or --cluster, depending on the verb. Its name may replace its id as the verb
-    allows, unless the command names its own context or region, where the name may mean another cluster.
-
-    The run's context options are added, except to `lab` commands. The command's own --context and --region override
-    them, and its own --context also removes --lab.
-
-    Options follow the arguments, but come before another program's command line. If an argument looks like an option,
-    all arguments go behind `--`.
+    The cluster's id is not replaced by its name if the command names its own context or region, where the name may mean
+    another cluster.
     """
     all_options = {option: value for option, value in options.items() if option not in _CONTEXT_OPTIONS}
     is_elsewhere = any(map(options.get, _CONTEXT_OPTIONS))

@@ -72,13 +72,9 @@ def _check_passwords_and_ca(table: Context | ClusterEntry, *, creates_cluster: b
     """Check the password sources and the CA file of a context or of a cluster's section.
 
     `cluster up` writes the CA file and the password files of a new cluster. So with `creates_cluster`, a missing CA
-    file is taken to mean that it has not run yet, and gives only a note. Missing password files are then notes too.
-    Once the CA file exists, they are problems.
+    file is taken to mean that it has not run yet, and gives only a note.
 
     A path with the placeholder `{cluster}` is skipped, because the clusters are not known here.
-
-    Args:
-        creates_cluster: Whether `cluster up` may still create the files.
     """
     awaits_cluster = False
     if table.customer_ca and PLACEHOLDER not in str(table.customer_ca):

@@ -201,7 +201,7 @@ def _parse_in_table(text: str, keys: Keys) -> SettingKey:
 
     The forms are tried in this order: a member by its index (`clients[0]` or `clients[0].host`), a key of the table
     itself (`region`), an entry of a map (`passwords.alice`), and a member by its name (`clients.app1` or
-    `clients.app1.host`). Any other text gives a key of the type UNKNOWN, with the table's keys as its `siblings`.
+    `clients.app1.host`).
     """
     if indexed := re.fullmatch(rf"({'|'.join(NAMED_BY)})\[([0-9]{{1,6}})\](?:\.(.+))?", text):
         member_keys = MEMBER_KEYS[CONTEXT_KEYS[indexed[1]]]
