@@ -96,14 +96,12 @@ class OperationRun:
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
         """Run one step unless it has already happened, and return its results.
 
-        The order is: check the preconditions, record the start, confirm the lock, run the step, and record its results.
         For a runner with `fresh_checks`, one slow check can make the earlier ones too old. Those are then repeated, in
         at most `_MOST_CHECKS` rounds.
 
         Args:
             record: The step with its state in the journal; `changed` means that an earlier attempt may have changed
                 something.
-            results: The results of the earlier steps.
         """
         runner = _find_runner(self.playbook, record.step)
         step_results = yield from self._earlier_results(record, runner, results)
@@ -146,9 +144,7 @@ class OperationRun:
     ) -> Generator[Event, None, StepResults]:
         """Run the step and return its results; a failure is recorded, with whether it certainly changed nothing.
 
-        That is certain only after one of the `_CERTAIN_FAILURES`, if the call to the device was not cut off, and if no
-        earlier attempt may have changed something. `OperationFailed` means that resuming cannot succeed, so it abandons
-        the operation.
+        `OperationFailed` means that resuming cannot succeed, so it abandons the operation.
 
         Args:
             checked_at: When the oldest of the step's checks was made.

@@ -254,8 +254,7 @@ class Operations:
     def with_preconditions(self, plan: Plan, playbook: Playbook, replaces: Operation | None = None) -> Plan:
         """Return the plan with the guards of its steps, and a failed check for each open operation on its target.
 
-        If the journal is damaged, a warning is added, because such an operation may be missing. `without_unsafe_advice`
-        withholds any advice to make the change by hand while another check refuses the change.
+        If the journal is damaged, a warning is added, because such an operation may be missing.
 
         Args:
             replaces: An open operation that the caller abandons before it applies the plan.

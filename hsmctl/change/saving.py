@@ -113,9 +113,8 @@ def with_save_advice(plan: Plan) -> Plan:
 def saving_playbook(playbook: Playbook, use: Callable[[NewSettings], None]) -> Playbook:
     """Return the playbook extended by a runner for the step that saves settings.
 
-    A playbook has the function that runs each kind of step, and a `check_result` that is called after the last one. A
-    failure to save is kept as a step result, so that the remaining steps still run; `check_result` then raises Partial
-    with the command that saves the settings.
+    A failure to save is kept as a step result, so that the remaining steps still run; `check_result` then raises
+    Partial with the command that saves the settings.
 
     Args:
         use: Is called with the settings once they are saved, so that the running process can apply them.
@@ -152,9 +151,6 @@ def has_saved(step: Step, results: StepResults) -> bool:
 
 def context_with(context: Context, new_settings: NewSettings | None) -> Context:
     """Return the context as it will be once these settings are saved; no file is changed.
-
-    Settings without a section change the context itself. Otherwise the section is removed, renamed or given the new
-    values.
 
     A section that does not exist yet starts as a copy of the section named in `like`, or else empty. For example, two
     clusters with the Name tag `orders` share the section `orders`. To change only one of them, a section is added under
@@ -220,9 +216,8 @@ def _with_moved_section(
 def _changed_fields(context: Context, current: Context | ClusterEntry, new_settings: NewSettings) -> dict[str, Any]:
     """Return the new values, by field, for `current`, which is the context itself or one of its sections.
 
-    A dotted key such as `passwords.anna` sets one entry of a table and keeps the others. A list that is extended
-    (`add`), and that the section does not set yet, starts from the list that it inherits: the context's crypto users,
-    or the client hosts that no section lists.
+    A list that is extended (`add`), and that the section does not set yet, starts from the list that it inherits: the
+    context's crypto users, or the client hosts that no section lists.
     """
     entry = _parse_section(new_settings.values)
     changes: dict[str, Any] = {key: getattr(entry, key) for key in new_settings.values if "." not in key}

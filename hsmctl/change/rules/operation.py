@@ -191,8 +191,6 @@ def apply_record(operations_by_id: dict[str, Operation], record: Mapping[str, An
     A record has its `kind`, the id of its `operation`, its time `at`, and in a team's shared journal the `machine` that
     wrote it. A record of a step also has the step's `number`, and by kind `before` (started), `found` (done) or `error`
     (failed or hindered). Records that belong to no known operation are ignored.
-
-    Texts in a record can contain suggested hsmctl commands; `restore_advice` turns those back into `Command` objects.
     """
     operation_id = record.get("operation")
     if not isinstance(operation_id, str):

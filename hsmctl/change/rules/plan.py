@@ -171,9 +171,9 @@ class Plan:
     def with_waivers(self, reasons: Mapping[str, str]) -> Plan:
         """Return the plan with those unmet preconditions waived for which the operator has given a reason.
 
-        Each precondition names in `waiver` the option that can waive it. The reason for `--allow-unequal` or
-        `--allow-last-copy` is also stored in the key checks that are repeated before each deletion of an HSM, even if
-        they pass now, so that the deletion goes on if keys cannot be checked then.
+        The reason for `--allow-unequal` or `--allow-last-copy` is also stored in the key checks that are repeated
+        before each deletion of an HSM, even if they pass now, so that the deletion goes on if keys cannot be checked
+        then.
 
         Args:
             reasons: The operator's reason by option, such as `--allow-outage`.

@@ -36,8 +36,8 @@ def distinct_checks(plan: Plan) -> list[Precondition]:
 def fold_checks(plan: Plan) -> FoldedChecks:
     """Sort a plan's checks into groups, without duplicates.
 
-    Checks that are not met come first. If a check leaves the same thing out in every run, its `limit` says what, and
-    that sentence is shown instead of the check.
+    If a check leaves the same thing out in every run, its `limit` says what, and that sentence is shown instead of the
+    check.
 
     If the plan checks for a last copy of a key, incomplete comparisons of key counts are left out. That check reports
     the same missing data, and names the users whose keys were not listed.

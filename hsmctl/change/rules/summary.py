@@ -178,12 +178,7 @@ class Summarizer:
         return summarizer
 
     def _add_to_operation(self, operation_id: str, position: int, record: Record) -> None:
-        """Apply a record to its operation, and keep the record for as long as the operation is kept.
-
-        The first record creates the operation, and gives its start position and its HSM addresses. The record that
-        closes it decides whether it stays in the summary. A record of an operation that is unknown, or was dropped
-        already, is ignored.
-        """
+        """Apply a record to its operation, and keep the record for as long as the operation is kept."""
         operation_before = self._operations.get(operation_id)
         apply_record(self._operations, record)
         operation = self._operations.get(operation_id)
