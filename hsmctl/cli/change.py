@@ -156,9 +156,7 @@ def run_change(
 ) -> int:
     """Make a plan, show it, ask for confirmation if needed, run it, and show the result.
 
-    Before the plan is shown, it gains warnings (such as about drift, or services that it can stop), the updates of
-    client hosts, its preconditions, and a step that saves settings. `plan.unmet` are the preconditions that fail; with
-    any, a dry run exits with CONFLICT. A long plan is shown as a summary, but always runs in full.
+    A long plan is shown as a summary, but always runs in full.
 
     Return the exit code. If the command was started from a form of the terminal UI, the plan is only handed over.
 
@@ -251,12 +249,7 @@ def _say_plan(session: Session, plan: Plan) -> None:
 
 
 def _add_settings_step_or_advice(session: Session, options: ChangeOptions, plan: Plan) -> Plan:
-    """Add a step that saves the plan's settings, or advice on saving them, as the options require.
-
-    With --save, a step writes the settings. A plan that renames a cluster's section (`new_section_name`) gets that step
-    even without --save, if it can be added. Otherwise a dry run shows the command that saves them; after a real run,
-    `settle_settings` does.
-    """
+    """Add a step that saves the plan's settings, or advice on saving them, as the options require."""
     from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 
     target = SavedContext.current(session.connection.settings, session.environ)
@@ -319,9 +312,7 @@ def confirm(
     Raises Denied if the text does not match.
 
     Args:
-        what: The title of the change.
         typed: The value of --confirm; None if it was not given.
-        why: The reason for asking.
         ids: Ids whose last characters are accepted too.
     """
     if typed is None and not sys.stdin.isatty():
@@ -409,16 +400,7 @@ class _ProgressReporter:
     """How long the current step had been running when that message was shown."""
 
     def report_event(self, event: Event) -> None:
-        """Print the line for one event of the operation, if it needs one.
-
-        A step that starts is named by the number of its row in the displayed plan, if that has several. With
-        `headings`, those are printed instead.
-
-        A step has a `group` if it is about one of many keys. In a plan with too many such steps to list
-        (`is_summarized`), they are only counted, as in "step 51 of 400".
-
-        A running step's progress messages are printed when `_is_due` says so.
-        """
+        """Print the line for one event of the operation, if it needs one."""
         match event:
             case OperationStarted(operation_id, plan):
                 self.operation_id = operation_id

@@ -198,10 +198,6 @@ def plan_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
 def short_plan_lines(plan: Plan, names: ClusterNames, left_out: Sequence[Precondition] = ()) -> Iterator[str]:
     """Yield the short text of a plan.
 
-    It begins with the checks that need a decision: those that failed or were waived, or have a fingerprint to compare.
-    One line stands for those that passed. Then come what can never be checked with these settings (`limits`), the
-    checks that were made only in part this time (`partial`), and the steps unless the plan is refused.
-
     Args:
         left_out: Failed checks that the caller reports itself.
     """

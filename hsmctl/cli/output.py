@@ -94,8 +94,6 @@ class Output:
     def check(self, *, may_check: bool) -> None:
         """Refuse a format or query that does not fit the command, before anything is done.
 
-        Raises UsageError if the format does not fit the command or the query, or the query is not JMESPath.
-
         Args:
             may_check: Whether the command is a check, and so supports the monitoring formats.
         """

@@ -380,14 +380,7 @@ class Session:
         return self._find_replicas(cluster_id, names)
 
     def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
-        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster.
-
-        The candidates are collected first, beginning with the context's tokens. If a name is not among those, the lab
-        adds the HSMs of `cluster_id`, or of all clusters. Outside the lab, a name that looks like a cluster id adds the
-        tokens through which that cluster is opened, unless the context already has one for it.
-
-        The names then select from the candidates. A `NAME=ADDRESS` is not looked up, but describes a token by itself.
-        """
+        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
         connection = self.connection
         plain_names = [self.place(name) for name in names if "=" not in name]
         replicas: list[Replica] = []
