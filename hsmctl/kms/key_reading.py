@@ -100,14 +100,11 @@ class KmsKeyReader(Service):
     def compare(self, store: KeyStore, access: AdminAccess) -> KmsKeyList:
         """Match the keys of a key store with the backing keys that an admin sees in its cluster.
 
-        A KMS key without a backing key counts as missing only if the cluster's listing is complete (`whole`). Each
-        backing key without a listed KMS key gets an entry of its own. The result's `unknown` has a sentence for each
-        thing that could not be read. Missing backing keys are stored as problems of the cluster.
+        A KMS key without a backing key counts as missing only if the cluster's listing is complete (`whole`). The
+        result's `unknown` has a sentence for each thing that could not be read. Missing backing keys are stored as
+        problems of the cluster.
 
         Nobody logs in as kmsuser, so the key store can stay connected.
-
-        Args:
-            access: The admin who logs in, and the client host to use.
         """
         memory = recall_if_readable(self.connection.history, store.cluster_id, self.clock.now())
         listed = self.list((store,), imported=False)
@@ -152,8 +149,8 @@ class KmsKeyReader(Service):
         """Return the key's last use, and its callers since the given time, at most 90 days back.
 
         CloudTrail cannot be searched for the uses of one key, so all KMS events are read and then filtered. If only the
-        latest events could be read (`trail.cut`), the result's `since` is the time of the oldest of them. It is None if
-        CloudTrail could not be read at all. `unknown` has a sentence for each part that is missing.
+        latest events could be read (`trail.cut`), the result's `since` is the time of the oldest of them. `unknown` has
+        a sentence for each part that is missing.
         """
         now = self.clock.now()
         outcome = self.last_use(key)
@@ -177,10 +174,7 @@ class KmsKeyReader(Service):
     def _read_backing_keys(self, store: KeyStore, access: AdminAccess) -> tuple[Mapping[str, str], str]:
         """Return the key reference of each backing key by its label, and why the list may be incomplete.
 
-        The reason is empty if the list is complete; only then can a backing key be reported as missing. For that, the
-        host must be connected to every HSM that holds keys, and cloudhsm-cli must return as many keys as it says there
-        are, and at least one. It must also be evident that the admin sees the keys of kmsuser. Of several reasons, the
-        first is returned.
+        The reason is empty if the list is complete; only then can a backing key be reported as missing.
         """
         cluster = self.use(StoreChecks).cluster(store)
         if cluster is None:

@@ -220,8 +220,7 @@ class KmsKeys(Service):
         """Call a function with the step's key id, and retry while KMS may not yet see the key or its new state.
 
         KMS is eventually consistent, so one response that shows a change says nothing about the next. Retrying is safe,
-        because a refused call has changed nothing. A key that this operation has created, whose id is among the earlier
-        results, gets five minutes; an existing key gets 20 seconds.
+        because a refused call has changed nothing.
         """
         deadline = (
             self.clock.monotonic()
