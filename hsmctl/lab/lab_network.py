@@ -157,9 +157,6 @@ class LabNetwork:
     def _set_client_access(self, hsm_id: str, blocked_hosts: bytes | None, *, foreign: bool) -> None:
         """Tell an HSM which client hosts to refuse and which certificate to present, if that has changed.
 
-        Both are files in the HSM's folder: `closed` and `foreign_certificate`. Nothing is written if the folder has no
-        record of an HSM.
-
         Args:
             blocked_hosts: The names of the hosts, separated by spaces; empty blocks all hosts, and None blocks none.
             foreign: Whether the HSM presents a proxy's certificate instead of its own.

@@ -134,7 +134,6 @@ class EmulatedLibrary:
         """Prepare the library; `install` activates it.
 
         Args:
-            folder: The HSM's folder in the lab.
             record: The HSM's stored description: its cluster, type and mode (`place`), and each user's token.
             keyring: Reads the HSM's keys directly from SoftHSM's object files.
             names: An index of those files, by label and id.
@@ -444,12 +443,6 @@ class EmulatedLibrary:
 
         CloudHSM generates Ed25519 keys with the mechanism for EC pairs, but SoftHSM has a mechanism and key type of its
         own for them.
-
-        Args:
-            public_address: The address of the public key's template, which has `public_count` attributes.
-            private_address: The address of the private key's template, which has `private_count` attributes.
-            public_handle_address: The address for the public key's handle.
-            private_handle_address: The address for the private key's handle.
         """
         key_type = _generated_type(mechanism)
         raw_mechanism = RawMechanism.from_address(mechanism)
@@ -529,8 +522,7 @@ class EmulatedLibrary:
         """Emulate C_EncryptInit, C_DecryptInit, C_SignInit or C_VerifyInit; `use` is the verb in that name.
 
         As on CloudHSM, FIPS mode refuses ECDSA signatures with SHA-1, and the library chooses the IV of a GCM
-        encryption. The operation is recorded for the later calls. For OAEP, SoftHSM begins only a raw RSA operation,
-        and `_oaep` does the padding.
+        encryption. For OAEP, SoftHSM begins only a raw RSA operation, and `_oaep` does the padding.
         """
         raw_mechanism = RawMechanism.from_address(mechanism)
         native = mechanisms.to_softhsm_mechanism(raw_mechanism, signs=use in ("Sign", "Verify"))

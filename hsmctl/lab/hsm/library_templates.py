@@ -84,10 +84,7 @@ def key_template(call: TemplateUse, form: ClassAndKeyType, template: Template, *
     """Return the template with CloudHSM's defaults added. Raises CallFailed if CloudHSM refuses it.
 
     By default a key is private, sensitive and extractable, and allows no use; only a generated secret key can sign and
-    verify. Defaults that the key's class cannot have are left out.
-
-    Args:
-        fips: Whether the cluster is in FIPS mode.
+    verify.
     """
     if form.object_class not in _NOT_IN_CLASS:
         raise CallFailed(EmulatedCkr.TEMPLATE_INCOMPLETE)

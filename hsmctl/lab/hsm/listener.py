@@ -95,9 +95,8 @@ class HsmListener:
     def certify(self) -> None:
         """Load the certificate of the inner TLS layer and the trust anchors from the folder.
 
-        A false certificate, set by a fault, has precedence; without any, the outer certificate is used. With mTLS
-        enforcement, connections without a client certificate are closed (cloudhsm_cli-cluster-mtls-set-enforcement),
-        except those of the lab itself.
+        With mTLS enforcement, connections without a client certificate are closed
+        (cloudhsm_cli-cluster-mtls-set-enforcement), except those of the lab itself.
         """
         folder = self._node.folder
         policies = self._hsm.policies
@@ -243,8 +242,6 @@ class _ConnectionHandler:
 
         Args:
             check: Runs before the operation, and may refuse its arguments.
-            destroys: Whether the operation deletes objects.
-            rewrites: Whether the operation changes existing objects.
         """
 
         def run(module: Module, session: ModuleSession, arguments: Mapping[str, Any]) -> Mapping[str, object]:
