@@ -115,12 +115,7 @@ class Passwords(Service):
         return True
 
     def read_saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
-        """Return the password in a place; raise Conflict if the place is empty.
-
-        For `FROM_CONTEXT`, the cluster's settings say where to read it. First comes the user's own source. For the
-        context's main crypto user, next comes the setting `password`, which `password_source` leaves out if it cannot
-        be written to. Last comes a prompt.
-        """
+        """Return the password in a place; raise Conflict if the place is empty."""
         if place == FROM_CONTEXT:
             context = self.connection.context_of(cluster)
             main_user_source = context.password if user == context.user.lower() else None
