@@ -352,9 +352,7 @@ class PostureChecks(Service):
     def copies_elsewhere(self) -> BackupCopies:
         """Read the backups of all other regions, and keep the copies from this one.
 
-        Each other region ends up in one of three fields: `regions` if it was read, `denied` if a service control policy
-        forbids it, and `unread`, with the error, after any other failure. `failed` has the copies that failed their
-        last restore test (a *drill*), or whose source backup did.
+        `failed` has the copies that failed their last restore test (a *drill*), or whose source backup did.
         """
         home_region = self.account.region
         other_regions = [region for region in self.aws.regions() if region != home_region]
@@ -383,9 +381,6 @@ class PostureChecks(Service):
 
     def _network_access(self, cluster: Cluster) -> NetworkAccess:
         """Find out who can reach a cluster's HSMs, besides the registered clients.
-
-        `families` are the IP versions of the clients, by default IPv4. `exposure` has the other sources that the
-        network lets in, and `hosts` the EC2 instances among them.
 
         `snapshot` here is the subnets, routes, ACLs and security groups that were read from AWS. `members_known` says
         that it has every network interface of the security groups that the HSMs admit.

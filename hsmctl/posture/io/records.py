@@ -235,9 +235,8 @@ class AwsAccountRecords(Service):
 def _alarms_by_metric(raw: _Row) -> Iterator[tuple[str, MetricAlarm]]:
     """Yield a namespace and an alarm without recipients for each metric that a row of DescribeAlarms uses.
 
-    A simple alarm names its metric itself. An alarm with metric math lists queries, each with a metric or an
-    expression, which is searched for the names of CloudHSM's metrics. The `statistic` is left empty unless the
-    threshold applies directly to one metric with a plain statistic such as Maximum.
+    The `statistic` is left empty unless the threshold applies directly to one metric with a plain statistic such as
+    Maximum.
     """
     # Each entry is the metric, its statistic, and the part of the row that has its period and unit.
     used = [(raw, raw.get("Statistic", ""), raw)] if "MetricName" in raw else []

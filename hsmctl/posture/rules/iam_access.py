@@ -183,7 +183,7 @@ def decide(policies: Sequence[Sequence[PolicyStatement]], resource: str, context
     """Return whether any request with stolen credentials is allowed by all of the policies and denied by none.
 
     `stolen_requests` gives the condition keys of each kind of such a request, for example with an access key or through
-    a foreign VPC endpoint. The best answer among them counts.
+    a foreign VPC endpoint.
 
     Args:
         policies: For each policy that must allow the request, its statements that cover the action.
@@ -240,12 +240,7 @@ def _policy_allows(policy: Sequence[PolicyStatement], resource: str, context: Co
 def _applies(statement: PolicyStatement, resource: str, context: Context) -> IamDecision:
     """Return whether the statement's resources and conditions match the request.
 
-    With Resource, one pattern must match the ARN; with NotResource, none may. Policy variables such as
-    `${aws:username}` are filled in first. A condition on a value that the caller can choose is met in an Allow
-    statement, and not met in a Deny.
-
-    The answer is NO if the resources or a condition certainly do not match. Otherwise it is unknown if a variable or a
-    condition cannot be evaluated, or if the statement already came with such a reason (`statement.doubt`).
+    A condition on a value that the caller can choose is met in an Allow statement, and not met in a Deny.
     """
     where = f" in the policy {statement.policy}" if statement.policy else " in the trust policy"
     doubt = statement.doubt
@@ -283,10 +278,7 @@ class Access(IntEnum):
 def access(principal: Principal, action: str) -> Access:
     """Return whether the principal's own policies allow the action on any resource of its service, in any region.
 
-    It is NO if no Allow statement names a resource of the service, or if the identity policies or the permissions
-    boundary rule the action out whatever the request is. Otherwise a request with stolen credentials is tried on an
-    example of each granted resource pattern. If one is allowed, or cannot be evaluated, the result is YES. If all are
-    refused, it is CONDITIONAL.
+    CONDITIONAL means that they may allow it, but not with stolen credentials. What cannot be evaluated counts as YES.
     """
     service = action.partition(":")[0]
     service_patterns = [

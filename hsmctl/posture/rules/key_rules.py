@@ -27,11 +27,8 @@ _MAX_NAMED_KEYS = 5
 def _key_findings(rule_id: str, lint: LintResult, _: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield what `key lint` found about one rule. Keys with the same violation and owner share one finding.
 
-    `scope` says whose keys were listed: `listed_by` has those crypto users, and owners are named only if there are
-    several.
-
-    The rule passes only if there is no violation, gap, unjudged key or waiver. A finding's `about` is the name that a
-    waiver can match, so it is set only if the finding concerns one key or one user.
+    A finding's `about` is the name that a waiver can match, so it is set only if the finding concerns one key or one
+    user.
     """
     result = next(rule_result for rule_result in lint.rules if rule_result.rule.rule_id == rule_id)
     if result.beyond:

@@ -334,12 +334,11 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
 def check_mutual_tls(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that mutual TLS is enforced (CR-05).
 
-    The rule does not apply to a cluster with a KMS key store. Reading the setting takes a crypto user's login, and
-    without one `evidence.enforcement` is empty and the result is unknown. `evidence.failures` then says whether the
-    login or the client host failed.
+    Reading the setting takes a crypto user's login, and without one `evidence.enforcement` is empty and the result is
+    unknown.
 
-    The fix is to add a crypto user to the settings, but only if none was tried. If one has logged in (`as_user`) or
-    failed to (`failed_logins`), or the host failed, another user would not help, and the fix points to troubleshooting.
+    If a user has logged in or failed to, or the host failed, another user would not help, so the fix points to
+    troubleshooting.
     """
     evidence = report.evidence
     if not type_named(facts.cluster.hsm_type).has_mtls:
