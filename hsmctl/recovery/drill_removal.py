@@ -111,8 +111,7 @@ class DrillRemoval(Service):
         """Delete the temporary cluster's backups, unless the source cluster no longer has a READY one.
 
         They hold every key, and AWS never deletes the last backup of a cluster by itself. `own_backups` are the
-        undeleted ones that AWS took of the temporary cluster, never the one that was restored. One that is not READY
-        yet is left for a later attempt.
+        undeleted ones that AWS took of the temporary cluster, never the one that was restored.
         """
         all_backups = self.plane.backups()
         source = inputs.source
