@@ -229,8 +229,7 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
     """Return the team's observations with this machine's unsent ones.
 
     They are sorted by `position`, an observation's time moved past all that were stored before it, because the
-    machines' clocks differ. A local observation that is marked as sent is taken only from the team's copy. An unsent
-    one is skipped if the team has it already, with the same position, time and scope.
+    machines' clocks differ.
 
     If `team` is None, because its object is missing or damaged, all local observations are marked to be sent again.
     """

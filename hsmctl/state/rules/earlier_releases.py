@@ -81,11 +81,8 @@ def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:
     an unknown user, and is covered by a finished check that listed keys. `UNEXPLAINED_VERDICT` is for a check of which
     only the verdict is known, and is covered by every check.
 
-    Each key that differed (`check.troubles`) becomes a finding. A failed check also gets one with its sentence, if no
-    key explains the failure or an HSM or token could not be read (its `keys` is None). That finding is about
-    `UNATTRIBUTED_KEYS` if the check listed keys and either finished or found differences, and otherwise about
-    `UNEXPLAINED_VERDICT`. All findings are dropped if the check also stored `check` or `gap` rows, because those say
-    more and are converted separately.
+    All findings are dropped if the check also stored `check` or `gap` rows, because those say more and are converted
+    separately.
 
     `position` orders the observations, and an observation can close only problems found up to `follows`. That is set
     just before the check, so that it can close everything older.

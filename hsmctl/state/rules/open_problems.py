@@ -104,18 +104,7 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
     """Return the open problem after an observation has reported `finding`.
 
     A finding `is_partial` if its key or user is missing on some HSM. It also `is_new` if the key is probably just being
-    copied. The first of these cases that applies decides:
-
-    1. The key was reported as really missing, and now looks new. The earlier problem stays: a key does not get younger.
-
-    2. The observation did not see the subject completely, and names another cause than before, other than a missing key
-    or user. The earlier problem stays, because its cause may be on an HSM that was not reached.
-
-    3. The observation is a reading. Its finding replaces both the earlier finding and the earlier reading.
-
-    4. Otherwise the finding replaces only the earlier finding. The earlier reading is kept if it still describes the
-    same fault: both findings say that the key or user is missing, or neither does and their cause is the same. It is
-    dropped if the key or user had vanished in between.
+    copied. An earlier reading is kept as long as it still describes the same fault.
 
     Args:
         earlier: The open problem with the same id before this observation, if any.
@@ -139,13 +128,13 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
     """Return the problem after an observation that did not report it, or None if that closes it.
 
     `observation.follows` is the newest position that was stored when its command began. A command that began before the
-    problem was stored may have read an older state, so it changes nothing. Otherwise its sighting decides:
+    problem was stored may have read an older state, so it changes nothing.
 
     Without a sighting, the problem is closed if the observation covered its subject. That does not apply to one key or
     user (`can_be_lost`), whose absence may be a loss.
 
     DELETION_SENT, a deletion by hsmctl, is only noted, because it may not have reached every HSM. It is ignored if the
-    key or user had vanished before, since it cannot explain that. IN_ORDER, DELETED and DISMISSED close the problem.
+    key or user had vanished before, since it cannot explain that.
 
     ABSENT (no longer listed) marks the key or user as vanished. NO_DELETION (no longer listed, and the audit logs have
     no deletion) also marks it as lost. Both close the problem instead if the key was only being copied (`is_new`), or
@@ -188,18 +177,10 @@ def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> P
 def compact(memory: Memory) -> Memory:
     """Return a cluster's stored observations (`Memory`) without what is no longer needed.
 
-    A replay of the result gives the same open problems. An observation is kept for one of two reasons:
+    A replay of the result gives the same open problems.
 
-    1. An open problem refers to it, in `found_in`, `read_in`, `deleted_in`, `vanished_in` or `lost_in`.
-
-    2. It is the newest of its kind (`_replacement_key`). It is then kept for 30 days, or without a limit if it has a
-    key count or certificates. Only the newest keeps its `details`, the bulky data for the next check.
-
-    A kept observation keeps the findings of the open problems that refer to it. It also keeps a finding that came after
-    an open problem's `found_in` and was overruled in `_problem_when_found`. Without that finding, a replay would take
-    the observation for one that no longer found the problem.
-
-    `check_times`, the times of past checks, are kept for 25 hours.
+    A finding that was overruled in `_problem_when_found` is kept too, or a replay would take its observation for one
+    that no longer found the problem.
     """
     observations = sorted(memory.observations, key=lambda observation: observation.position)
     if not observations:
