@@ -283,15 +283,11 @@ class KeySearch:
     def _find_other_half(self, key: Key) -> None:
         """Search for the other half by public value, or else read all halves of the key's type.
 
-        Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them. The check value is
-        tried first, then the modulus or EC point. The search ends when the other half is found.
+        Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them.
 
-        It also ends when a search by check value or modulus returns the key itself: the token can then search by that
+        The search ends when one by check value or modulus returns the key itself: the token can then search by that
         value, and the other half would be in the result if it existed. A search by EC point proves no such thing,
         because a private key may lack that attribute.
-
-        If no search was conclusive, all private and public keys of the type are read, and the key is paired among them.
-        The objects that share a label or an id with that pair are then added too.
         """
         for template in self._value_templates(key):
             same_value = self._find(template) or ()

@@ -344,7 +344,6 @@ def _with_proof(key: Key, kind: str, value: str, how: str, reason: str) -> Key:
     """Return the key with the result of its challenge. Mechanisms and reasons repeat, so they are interned.
 
     Args:
-        kind: The kind of result, such as a signature.
         value: The result, in hex.
         how: The operation and the mechanism that produced it.
         reason: Why there is no result, if there is none.

@@ -96,9 +96,6 @@ def is_weak_hash(key: Key, digest: str) -> bool:
 def signing_method(key: Key, algorithm: str | None, digest: str) -> Signing:
     """Return how the key signs with this algorithm, or with the default for its type.
 
-    For RSA and ECDSA the token gets a digest, in PKCS#1 v1.5 behind its DigestInfo. For EdDSA, ML-DSA and MACs it gets
-    the data itself.
-
     Raises UsageError if the key's type does not support the algorithm.
 
     Args:

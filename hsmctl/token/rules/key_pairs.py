@@ -45,10 +45,7 @@ class KeyGroup(NamedTuple):
 def group_pairs(keys: Iterable[Key]) -> list[KeyGroup]:
     """Group a token's objects in their order, each public key with its private key. This takes linear time.
 
-    Each link in `_LINKS`, such as the id, is tried in turn on the keys that are still unpaired. A private key is
-    skipped if other private keys (`rivals`) have the same value of that link. Otherwise it gets all public keys with
-    that value that `may_be_pair` does not rule out. By public value it gets only the first, because the others are
-    copies of the same key.
+    By public value a private key gets only the first public key, because the others are copies of the same key.
     """
     keys = tuple(keys)
     private, public = (

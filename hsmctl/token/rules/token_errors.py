@@ -89,14 +89,9 @@ def library_lines(output: str) -> list[str]:
 def token_error(replica: Replica, user: str, ckr: str, what: str, library_output: Sequence[str] = ()) -> HsmctlError:
     """Return the error for a failed request to a token.
 
-    It is Unreachable if the library was not called or could not be loaded (`NOT_LOADED`), Denied or PinRefused for a
-    return value about the PIN, and otherwise DeviceError.
-
     Args:
-        replica: The token or HSM that was asked.
         user: The crypto user of the login; empty for a token that takes only a PIN.
         ckr: The name of the return value; empty if the library was not called.
-        what: The description of the failure, such as the PKCS#11 function.
         library_output: The lines that the library wrote to standard error.
     """
     quoted_output = f"; its library says: {'; '.join(library_output[-_MOST_LINES:])}" if library_output else ""
@@ -118,9 +113,8 @@ def _login_error(replica: Replica, user: str, ckr: str) -> Denied:
     """Return the error for a return value with `_PIN_` in its name.
 
     CKR_PIN_LOCKED, CKR_PIN_EXPIRED and the values that do not start with CKR_PIN_, such as CKR_NEW_PIN_MODE, do not
-    show that the PIN is wrong. They give a plain Denied. All others, such as CKR_PIN_INCORRECT, give PinRefused, so
-    that hsmctl does not try that PIN again. On an unknown library with a user set, the hint blames the user's name,
-    which is sent as part of the PIN.
+    show that the PIN is wrong. They give a plain Denied. All others give PinRefused, so that hsmctl does not try that
+    PIN again.
     """
     what = f"{replica.name} refused the login of {user or 'the user'}"
     library = library_of(replica)
