@@ -75,9 +75,7 @@ class AllClusterChecks(Service):
     def _default_level(self, request: SyncRequest) -> EvidenceLevel:
         """Return the most thorough `--via` level that the context's settings allow.
 
-        That is `login`, which lists keys on a client host, if `--client` is given or something in the context reaches
-        the HSMs. Otherwise it is `control`, which reads only CloudWatch's counts. Without an explicit level, each
-        cluster's check would also compare the tokens of other clusters.
+        Without an explicit level, each cluster's check would also compare the tokens of other clusters.
         """
         if request.client or EvidenceLevel.LOGIN in default_levels(self.context):
             return EvidenceLevel.LOGIN

@@ -110,20 +110,7 @@ def _plain_sources(context: Context, cluster_id: str | None) -> Sources:
 def has_evidence(context: Context, cluster_id: str | None) -> bool:
     """Return whether the context refers to a CloudHSM cluster, about which evidence can be collected.
 
-    The first of these cases that applies decides:
-
-    1. Yes outside the lab if the context has no token, or none that can be the named cluster (`cluster_tokens`). There
-    is nothing else to check then.
-
-    2. No if it has neither a client host nor the setting `clusters`.
-
-    3. Yes if it has no tokens, or sets clusters, account, region or profile (`names_aws`). A client host alone is not
-    enough beside tokens, because it may be there only to reach tokens outside AWS.
-
-    4. Yes if its only token has a user, or comes with a setting that only a cluster needs, such as subnets
-    (`has_only_tokens` is then false).
-
-    5. Otherwise yes only if one of its tokens names a cluster or uses CloudHSM's library (`is_cluster_token`).
+    A client host alone is not enough beside tokens, because it may be there only to reach tokens outside AWS.
     """
     has_token = bool(cluster_tokens(context, cluster_id) if cluster_id else context.tokens)
     if not (has_token or context.conveniences.hsms_are_tokens):

@@ -291,9 +291,7 @@ class SyncChecks(Service):
     ) -> CoverageReport:
         """Check a cluster by these levels of evidence, and store the outcome.
 
-        The evidence is read, merged with the results of earlier checks, and stored together with the certificates that
-        it showed. Then each finding gets the operator's next steps. The report includes keys and users that an earlier
-        check reported and that no HSM lists any more.
+        The report includes keys and users that an earlier check reported and that no HSM lists any more.
 
         A cluster that is parked, so has no HSM on purpose, is reported as such and not read.
 
