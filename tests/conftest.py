@@ -6,11 +6,13 @@ import gc
 import os
 from contextlib import ExitStack
 from functools import cache
+from itertools import count
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support import fork_server
+from support.screens.style_cache import share_parsed_styles
 from support.suggested_commands import watch_suggestions
 from support.suite.reapers import join_reapers
 from support.suite.surroundings import reset_surroundings
@@ -27,8 +29,10 @@ settings.load_profile("hsmctl")
 providers.is_local_module_file = lambda _: False  # or each process parses all our source for constants to try
 gc.set_threshold(200_000, 20, 20)  # a terminal UI alone is some ten thousand objects
 signing_key_file.load_pem_private_key = cache(signing_key_file.load_pem_private_key)  # checking an RSA key is slow
+share_parsed_styles()
 reset_surroundings()
 take_suggestion_faults = watch_suggestions()
+_folder_numbers = count()
 
 LONGEST = (
     "recorded/",
@@ -65,6 +69,12 @@ def pytest_configure(config):
 def pytest_collection_modifyitems(items):
     """Begin with the longest, so all processes end together."""
     items.sort(key=lambda item: [part not in item.nodeid.partition("::")[0] for part in LONGEST])
+
+
+@pytest.fixture
+def tmp_path(tmp_path_factory):
+    """Pytest's own finds a number by listing the folders of all earlier tests."""
+    return tmp_path_factory.mktemp(f"test-{next(_folder_numbers)}", numbered=False)
 
 
 @pytest.fixture

@@ -177,7 +177,6 @@ def test_unknown_states_are_kept_and_times_without_a_zone_are_utc(emulated: Emul
             "try again",
         ),
         (("NotImplementedInLab", 501), UsageError("cloudhsm:CreateHsm", "why"), "AWS"),
-        # Last, because boto3 slows down the requests after a throttled one.
         (
             ("ThrottlingException", 400),
             Unreachable("cloudhsm:CreateHsm failed", "ThrottlingException after 5 tries: why"),
@@ -194,6 +193,7 @@ def test_aws_errors_are_translated(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("hsmctl.aws.session._FIRST_PAUSE", 0.0)
+    monkeypatch.setattr("botocore.retries.bucket.TokenBucket.acquire", lambda _: True)  # waits after throttling
     (code, status), (emulated, plane) = says, refusing
     emulated.instead = Canned(AwsError(code, "why.", status))
     with pytest.raises(type(error)) as raised:

@@ -6,6 +6,7 @@ import atexit
 import io
 import json
 import logging
+import os
 import shutil
 import tempfile
 from collections.abc import Callable, Mapping
@@ -23,7 +24,7 @@ from hsmctl.connection import Connection
 _LOG = logging.getLogger(__name__)
 """pytest shows this log below a test that fails."""
 _LOG.setLevel(logging.INFO)
-_OURS = tempfile.mkdtemp(prefix="hsmctl-tests-")
+_OURS = tempfile.mkdtemp(prefix="hsmctl-tests-", dir=os.environ.get("PYTEST_DEBUG_TEMPROOT"))
 atexit.register(shutil.rmtree, _OURS, ignore_errors=True)
 SCRATCH = Path(_OURS) / "hsmctl"
 """The state folder of runs without one of their own."""

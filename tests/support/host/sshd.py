@@ -22,7 +22,7 @@ USER = getpass.getuser()
 
 def make_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
     """Create a private key; the public key is written next to it."""
-    bits = ["-b", "2048"] if kind == "rsa" else []  # larger ones take a second to find
+    bits = ["-b", "1536"] if kind == "rsa" else []  # from 2048 bits on, OpenSSL takes ten times as long to find one
     command = ["ssh-keygen", "-q", "-t", kind, *bits, "-N", passphrase, "-C", "", "-f", str(path)]
     subprocess.run(command, check=True)
     return path
@@ -84,6 +84,7 @@ class Sshd:
             f"ListenAddress {self.name}",
             f"HostKey {self.host_key}",
             f"AuthorizedKeysFile {self.authorized_keys}",
+            "KexAlgorithms -sntrup*",  # slow, and the first choice of ssh
             "PidFile none",
             "UsePAM no",
             "StrictModes no",

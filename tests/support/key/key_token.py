@@ -11,6 +11,8 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, chdir, contextmanager
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from threading import Lock
 
@@ -28,10 +30,20 @@ from hsmctl.connection import Connection
 from hsmctl.token.io.agent_channel import AGENT
 from hsmctl.token.io.agent_tokens import Token, Tokens
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Key, KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.transport_name import PREFIX
 
 LOGIN = Login(USER, Secret(PASSWORD))
 _LONG = 600.0
+
+
+def _generate_quickly(token: Token, spec: KeySpec) -> tuple[Key, ...]:
+    """SoftHSM takes a second to find the RSA key of each copy or import. Tests on a live lab keep the real size."""
+    if spec.kind is KeyKind.RSA and spec.label.startswith(PREFIX):
+        assert spec.size == "3072"
+        spec = replace(spec, size="1024")
+    return Token.generate(token, spec)
 
 
 class HeldTokens:
@@ -51,6 +63,7 @@ class HeldTokens:
                 tokens = Tokens(SystemClock(), folder / "locks", command=agent)
                 opened = tokens.open(replica, LOGIN, time.monotonic() + _LONG)
                 self._held[name] = self.stack.enter_context(opened)
+                self._held[name].generate = partial(_generate_quickly, self._held[name])
 
     def mirror(self, name: str, original: str) -> None:
         """Let one token be reached as another, like the HSMs of a cluster, which are used one after the other."""

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-_LOAD = Path("/proc/loadavg")
+_LOAD = os.open("/proc/loadavg", os.O_RDONLY)
 _START_TIME = 19
 """The position of a process's start time in /proc/PID/stat, after its name."""
 
@@ -33,7 +33,7 @@ class Moment(NamedTuple):
 def present_moment() -> Moment:
     """The moment that no process which has started so far comes after."""
     ticks = int(time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK"))
-    newest_pid = int(_LOAD.read_bytes().split()[-1])
+    newest_pid = int(os.pread(_LOAD, 256, 0).split()[-1])
     return Moment(ticks, newest_pid)
 
 
