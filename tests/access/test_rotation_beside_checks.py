@@ -95,7 +95,7 @@ def team(tmp_path):
     return Team.at(tmp_path)
 
 
-@pytest.mark.sample(law=5)
+@pytest.mark.sample(law=5, cases=["file"])
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_rotation_between_rounds_costs_no_failed_login(team, kind):
     await team.start(kind)

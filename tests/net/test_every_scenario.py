@@ -119,7 +119,7 @@ def test_a_summary_route_changes_no_healthy_scenario(name: str) -> None:
     assert verdicts(add_summary(scenario(name))) == verdicts(scenario(name))
 
 
-@pytest.mark.sample(law=7, cases=["peering-*-the client's range", "transit-*-the client's range"])
+@pytest.mark.sample(law=7, cases=["peering-*-the client's range", "transit-propagation-the client's range"])
 @pytest.mark.parametrize("start", ["10.44", "10.1"], ids=["another range", "the client's range"])
 @pytest.mark.parametrize("name", NAMES)
 def test_no_fix_makes_the_path_of_another_client_worse(name: str, start: str) -> None:

@@ -123,6 +123,7 @@ def test_allowed_prefixes_of_two_transit_gateways_stay_apart():
     assert "already announces 10.0.3.0/25 for tgw-2" in objection(document)
 
 
+@pytest.mark.sample(law=7)
 def test_a_new_attachment_subnet_must_not_block_a_path_that_works():
     document = scenario("transit-vpn")
     row(document, "TransitGatewayVpcAttachments", "att-h")["SubnetIds"].pop()
