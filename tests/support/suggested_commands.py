@@ -13,6 +13,7 @@ import shlex
 import sys
 import tempfile
 import threading
+from functools import lru_cache
 from typing import NamedTuple
 
 import click
@@ -136,6 +137,11 @@ def _listed_clusters(out):
 
 def parse_words(words):
     """Parse the words after `hsmctl`, without running or opening anything."""
+    return _parse_once(*words)
+
+
+@lru_cache(maxsize=1024, typed=True)  # a Blank is equal to its text
+def _parse_once(*words):
     context = click.Context(root, info_name="hsmctl")
     values, words, _ = root.make_parser(context).parse_args(list(words))
     verb = root
