@@ -124,9 +124,7 @@ class Verb(click.Command):
     def as_typed(self, ctx: click.Context, args: Sequence[str]) -> Command:
         """Return the command line as a `Command` with unconverted values.
 
-        Secrets and the shared options, except --timeout, are left out. An option is written with its current name, even
-        if an old one was typed. A flag such as `--x/--no-x` that is off is written as `--no-x`. Another program's
-        command line comes last.
+        Secrets and the shared options, except --timeout, are left out.
         """
         values, _, parameters = self.make_parser(ctx).parse_args(list(args))
         arguments: list[str] = []
@@ -288,25 +286,15 @@ def verb(
         """Build the click command from the function, and add the shared options, --timeout and --help-all.
 
         `other_way` becomes the second form of the cluster or output file: an option if the function declares an
-        argument, and the reverse. The shared --timeout is added only if the command has no --timeout of its own and has
-        a default limit (`usual_limit`). That limit is computed last; `call` reads it only when the command runs.
+        argument, and the reverse. `usual_limit` is computed last; `call` reads it only when the command runs.
         """
 
         @functools.wraps(function)
         def call(*values: P.args, **named: P.kwargs) -> int:
             """Prepare the session, run the command's function within its time limit, and return its exit code.
 
-            First the session learns about the command. `reads_once` lets it cache AWS's answers. That is off for a
-            command that repeats, and if a form of the terminal UI runs the command to get its plan (`hand_over` is
-            set). `default_admin` and `passphrase_option` only serve the hints of prompts, which can then suggest
-            --admin or the option for a passphrase file.
-
-            A progress line is shown unless the command repeats, reads `-` from a terminal, or has `-` as its output
-            file.
-
-            MFA codes are asked for in advance if the command repeats or has its own --timeout. Then
-            `guard_command_files` checks the output files and protects the input files, cluster names are replaced with
-            ids, and the function runs.
+            `default_admin` and `passphrase_option` only serve the hints of prompts, which can then suggest --admin or
+            the option for a passphrase file.
             """
             session = click.get_current_context().ensure_object(Session)
             session.begin(may_check=checks)
@@ -360,9 +348,6 @@ def verb(
 
 def _time_limit(session: Session, typed_limit: float | None, usual_limit: str, *, repeats: bool) -> TimeLimit:
     """Return the time limit of the running command. In one that repeats, each round has the whole limit.
-
-    The limit counts from the command's start by way of `age`, a function that returns the seconds since then. A command
-    that repeats keeps the default `age`, which is always 0.
 
     Args:
         typed_limit: The seconds of --timeout, which win over the default; None if the option was not typed.
