@@ -99,9 +99,8 @@ class Dismissals(Service):
     ) -> list[ListedCertificate]:
         """Return the certificates that `name` refers to and that may be dismissed.
 
-        A certificate in the cluster's storage (STORED) is named by its short fingerprint or its label, and must need
-        renewal. Any other is named by its client host, which must no longer be in the context, so that no check will
-        read it again. It must also be `is_in_use`, that is, neither superseded nor already dismissed.
+        A client host's certificate may be dismissed only if the host is no longer in the context, so that no check will
+        read it again.
 
         Args:
             by_label: False if a key's problem has this name. A stored certificate then matches only by its fingerprint.
@@ -119,12 +118,7 @@ class Dismissals(Service):
 
 
 def _dismissal_names(finding: StoredFinding) -> list[str]:
-    """Return the names by which the operator can dismiss a finding; the first is the one to show.
-
-    A refused password (topic LOGIN) goes by the name of its user. A check that could not finish (topic CHECK), and any
-    finding without a name, goes by the word `check`. Anything else goes by its own name, and a key also by its
-    reference. A lost key also goes by what expected it, such as `baseline`.
-    """
+    """Return the names by which the operator can dismiss a finding; the first is the one to show."""
     if is_lost_key(finding):
         return [finding.name, finding.cause]
     if finding.subject.topic is Topic.LOGIN:

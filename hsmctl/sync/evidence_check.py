@@ -387,8 +387,7 @@ class EvidenceChecks(Service):
     ) -> ClusterEvidence:
         """Add the audit logs and the ages of keys to the evidence; they are read only if there are problems.
 
-        The logs of the ACTIVE HSMs are read for 24 hours, if they can show which HSM causes a finding. If keys are
-        missing, the last 15 minutes (`SETTLED`) of HSMs that have just left are read too, because one of them may have
+        If keys are missing, the recent logs of HSMs that have just left are read too, because one of them may have
         created the key. Those logs serve only to tell a key's age.
         """
         evidence = report.evidence
@@ -458,8 +457,7 @@ class EvidenceChecks(Service):
     def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
         """Add the host's connections and configured addresses, and the users, quorum values and trust anchors.
 
-        `tokens` are the open quorum tokens. If the quorum values or the anchors cannot be read, the host's connections
-        and addresses and the users are kept, and the failure is added.
+        `tokens` are the open quorum tokens.
 
         Args:
             anchors: Whether to read the trust anchors of mutual TLS; hsm1.medium has none.
@@ -584,13 +582,9 @@ class EvidenceChecks(Service):
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted.
 
-        Without `host`, the cluster's hosts are tried in turn, and those that could not be used are collected in
-        `skipped`.
-
         An error is added to the evidence as a failure, with flags that say where the fault lies. `asked_wrong_host`
         means that the operator named a host that does not serve the cluster, which is no problem of the cluster.
-        `is_unserved` means that the cluster's own hosts answered, but are configured for another cluster. That flag and
-        the skipped hosts are not recorded if the named host is none of the cluster's.
+        `is_unserved` means that the cluster's own hosts answered, but are configured for another cluster.
 
         Args:
             wait: The rule for waiting until new keys are copied to every HSM; None if CloudWatch's counts are not read.
@@ -628,12 +622,7 @@ class EvidenceChecks(Service):
         absent_users: Collection[str],
         wait: CopyWait | None,
     ) -> ClusterEvidence:
-        """Add the keys that these crypto users list, and whether mTLS is enforced.
-
-        A user's error is added as a failure, unless the user is in `absent_users` or its keys need not be listed
-        (`kmsuser` and users that the settings exempt). If access was refused, or the login could not even be tried
-        (`logins.left_out`), the evidence also says where the password is stored.
-        """
+        """Add the keys that these crypto users list, and whether mTLS is enforced."""
         enforcement = ""
 
         def read_enforcement(session: CliSession) -> None:
@@ -764,9 +753,6 @@ def _may_have_unresponsive_hsm(evidence: ClusterEvidence) -> bool:
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:
     """Add the HSMs' audit logs, and which of them may be incomplete or late.
-
-    A log is doubtful if a searched entry may be missing from it (`doubt`), or if older entries about changes of users
-    and quorum values (`WRITES`) were not fetched. A log that failed without any entry is left out.
 
     Args:
         began: A time before the check logged in. Logs that do not reach that login are known to lag.

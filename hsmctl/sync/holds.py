@@ -46,7 +46,7 @@ class ClusterHolds(Service):
         """Put a cluster on hold.
 
         The check for an existing hold goes through `needs_hold`, so that a hold can also be set while hsmctl works
-        offline. An existing hold is then read again, for the error message.
+        offline.
 
         Raises UsageError if the reason is empty.
 
@@ -74,10 +74,6 @@ class ClusterHolds(Service):
 
     def _keys_differ(self, cluster_id: str) -> bool:
         """Return whether the cluster's stored history shows that its keys differ between HSMs.
-
-        It does if the last sync check found differences, or if a problem about a key was recorded and is not closed
-        yet. A key that was probably just being copied to the other HSMs (`is_new`) does not count. A history that
-        cannot be read counts as empty.
 
         The result is journaled with a hold as `for_keys`, so that the release of such a hold is suggested only after a
         check has passed.

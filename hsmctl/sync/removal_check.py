@@ -331,8 +331,6 @@ class _LastCopySearch:
         """Run the deepest sync check possible: users need only a client host, keys also a stored login.
 
         The level CONTROL reads from AWS, HOST runs cloudhsm-cli without a login, and LOGIN lists keys as a crypto user.
-        If the check fails, the result is a report that has only the error. An incomplete check sets `_failure` if it
-        was meant to list keys; otherwise its failures are only logged.
         """
         cluster = self._cluster
         deadline = end_of_limit(self._service.clock)

@@ -81,10 +81,8 @@ class ReplicaCliChecks(Service):
     def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
-        The comparison is then completed in three steps. Missing keys that are new are marked as still being copied. The
-        report is told whose keys it covers; if a required crypto user failed, a pass becomes incomplete. Last it gets
-        its observation. That record can close earlier problems only if every HSM was read, which is not so while a
-        DEGRADED HSM may hold keys.
+        The report's observation can close earlier problems only if every HSM was read, which is not so while a DEGRADED
+        HSM may hold keys.
 
         Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
 
@@ -129,9 +127,7 @@ class ReplicaCliChecks(Service):
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """List the cluster and each HSM, repeat what is doubtful, and compare the HSMs.
 
-        An HSM is doubtful if it differs from the others, or lists a key that the cluster does not. If there is such an
-        HSM, or the listings contradict each other, the doubtful HSMs and the cluster are listed once more, and keys
-        that changed in between are dropped. A contradiction that remains is an error.
+        A contradiction that remains after the repetition is an error.
 
         Return four values: the comparison, the creation times of new missing keys, the keys behind each row of the
         comparison, and the cluster's listing, which says whose keys were covered.

@@ -235,16 +235,12 @@ def _document(
 ) -> SyncDiff:
     """Build the answer from the comparison of the keys and that of the settings.
 
-    The summary names the crypto users who were not listed and may have keys (`open_users`). Unreadable replicas, keys
-    that a readable replica did not return (`unread_keys`) and unknown settings make the result incomplete.
-
     Args:
         difference: The comparison of the two sides. Its own `report` has exactly two readings, one merged from the
             replicas of each side.
         report: The comparison of the individual replicas, which knows whose keys were read.
         sides: The readings of `report`, divided into the first and the second side.
         settings: The compared settings, users and policies; empty unless both sides are clusters.
-        deep: Whether --deep was given.
     """
     first, second = (
         _side_row(reading, side, difference, report)
@@ -401,12 +397,7 @@ def _clone_lacks_keys(diff: SyncDiff) -> bool:
 
 
 def _mark(diff: SyncDiff) -> Mark:
-    """Return the symbol of the result, which also shows how well equal keys were verified.
-
-    Without a difference or a failure there are three grades. UNPROVEN: a key's value was not compared, or a cluster may
-    have keys of crypto users who were not listed (its `key_scope` is not complete). PROVED: every equal key was
-    verified cryptographically. REPORTED: anything else.
-    """
+    """Return the symbol of the result, which also shows how well equal keys were verified."""
     if diff.exit == ExitCode.NO:
         return Mark.BAD
     if diff.exit:

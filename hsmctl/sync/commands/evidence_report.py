@@ -200,12 +200,7 @@ def _row(finding: SyncFinding) -> EvidenceRow:
 
 
 def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
-    """Yield the result as text.
-
-    A check has passed if it saw no difference, or if the cluster is PARKED: it has no HSM on purpose, so nothing was
-    compared. The verdict of a passed check comes before the findings, and any other verdict after them. `-o wide`
-    (`page.wide`) says in full what was checked, and adds a table of each HSM's counts.
-    """
+    """Yield the result as text."""
     has_passed = coverage.verdict in (SyncVerdict.NO_DIFFERENCE_SEEN, SyncVerdict.PARKED)
     if has_passed:
         not_checked = coverage.not_checked if page.wide else unchecked_keys_note(coverage)
@@ -247,12 +242,7 @@ def has_evidence(coverage: CoverageDocument) -> bool:
 
 
 def unchecked_keys_note(coverage: CoverageDocument) -> str:
-    """Return one sentence on which keys were not listed; empty if there is nothing to add.
-
-    The sentence names the crypto users who did not list their keys (`scope.unlisted`). A user whose listing failed is
-    left out if a finding says so already. If no keys were listed at all, no such user is known, or the listing covers
-    every key anyway (`scope.complete`), it is the first sentence of `not_checked` instead.
-    """
+    """Return one sentence on which keys were not listed; empty if there is nothing to add."""
     scope = coverage.key_scope
     if scope is None or scope.complete or not scope.unlisted:
         return first_sentence(coverage.not_checked or "")
@@ -276,15 +266,7 @@ def count_cell(count: int | None) -> str:
 
 
 def _problems(coverage: CoverageDocument, page: Page) -> Iterator[ProblemText]:
-    """Yield the text of each finding.
-
-    With `-o wide`, every finding is shown by itself, with all its evidence. Otherwise the findings about missing or
-    lost keys become one problem if they have the same severity and blame the same HSMs with the same certainty. The
-    first key gives the headline, and a note names the others. Only the first `_MOST_EXPLAINED` headlines then get their
-    effect and caution, and none whose severity is `note`.
-
-    A problem's steps are those that are due now, or else its repair command.
-    """
+    """Yield the text of each finding."""
     rows_by_group: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
         group: Hashable = row

@@ -189,15 +189,7 @@ noun = Noun(
 
 
 def _check_all_clusters(session: Session, request: SyncRequest) -> int:
-    """Run `sync check --all-clusters`, print its report, and return the exit code.
-
-    Each cluster's outcome is printed as part of one report. Warnings name what was left out: per-cluster settings that
-    match no cluster (`unmatched_sections`), the comparison of the context's tokens, and HSMs that --via each-hsm could
-    not read (`not_read`).
-
-    Raises UsageError if an option needs keys to be read over PKCS#11 (`reads_tokens`), or if the context has tokens but
-    refers to no CloudHSM cluster (`has_evidence` is false).
-    """
+    """Run `sync check --all-clusters`, print its report, and return the exit code."""
     connection = session.connection
     if request.reads_tokens:
         why = "--replica, --deep, --require, --min-copies and the baseline options are for one cluster"
@@ -256,9 +248,6 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
     """Print the result for a real cluster, advise how to check what was left out, and return the exit code.
 
     `result.not_read` is set if --via each-hsm failed and the check fell back to the cluster as a whole.
-
-    If no keys were listed (`evidence.keys` is None), the advice names the missing setting, unless --via control asked
-    for AWS's data only. Otherwise a check without problems gets advice on the users whose keys it left out.
     """
     connection = session.connection
     warnings = unmatched_sections(connection.context, connection.account.listed_so_far())
@@ -291,14 +280,7 @@ def _advise_password(session: Session, result: EvidenceResult) -> None:
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
-    """Name the missing setting, a client host or a password, that kept users or keys from being listed.
-
-    Nothing is missing if every crypto user's keys may be compared by count alone (`needs_no_login`); such a user is
-    called `accepted`. If not even the users were listed, a client host is advised, unless the context has one.
-
-    If only the keys were not listed and no token has a user of its own, a login is advised in two cases: the context
-    names no user with a password, or the password has to be typed and the login failed without a terminal.
-    """
+    """Name the missing setting, a client host or a password, that kept users or keys from being listed."""
     context = session.connection.context_of(result.cluster)
     evidence = result.report.evidence
     if evidence.needs_no_login:
@@ -317,9 +299,8 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
 def _show_comparison(session: Session, result: ComparisonResult, request: SyncRequest) -> int:
     """Print a comparison of HSMs or tokens, suggest the next check, and return the exit code.
 
-    `result.vanished` are keys and users that had a problem earlier and are now gone without a logged deletion. Each
-    becomes a warning, unless the result's sentence (`says`) reports it already. `result.each_hsm_of` is the cluster
-    whose HSMs were read through a client host; it is None if PKCS#11 was used.
+    `result.vanished` are keys and users that had a problem earlier and are now gone without a logged deletion.
+    `result.each_hsm_of` is the cluster whose HSMs were read through a client host; it is None if PKCS#11 was used.
     """
     answer = comparison_document(result, session.connection.aws_requests)
     vanished = [finding.sentence for finding in result.vanished if finding.sentence not in result.says]
@@ -339,9 +320,7 @@ def _show_comparison(session: Session, result: ComparisonResult, request: SyncRe
 def _suggest_next_check(session: Session, result: ComparisonResult, request: SyncRequest) -> None:
     """Suggest what to run after reading single HSMs, and the steps for keys that were not listed.
 
-    Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again. After --via
-    lab-node, which reads no evidence, the plain check is suggested if the verdict is incomplete or unknown for another
-    reason.
+    Keys that are still changing (`report.unsettled`) need only time, so the same check is suggested again.
     """
     report = result.report
     # A gap is a finding of --require-keys: the keys of a required crypto user were not listed.

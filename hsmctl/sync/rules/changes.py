@@ -131,9 +131,7 @@ def _added_and_removed_keys(before: Report, after: Report) -> Iterator[SyncChang
 def _wrong_cells(report: Report) -> Mapping[tuple[Identity, str], str]:
     """Return the states that are worth reporting, by key and replica name.
 
-    They come from two kinds of rows. In `differences`, a key is missing on a replica, or has another value or other
-    attributes there. In `unsettled`, a key changed during the check (CHANGING), or is missing but so new that it may
-    still be copied (HEALING). A row's cells are in the order of `report.readings`, one for each replica.
+    A row's cells are in the order of `report.readings`, one for each replica.
     """
     names = [reading.replica.name for reading in report.readings]
     return {

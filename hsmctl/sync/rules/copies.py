@@ -38,11 +38,7 @@ def find_scarce_keys(
 ) -> tuple[ScarceKey, ...]:
     """Return the keys with fewer than `min_copies` copies; none if that is 0.
 
-    The token of one of the `clusters` counts once for each HSM that has the key: the cluster's ACTIVE and DEGRADED HSMs
-    (`members`) less those that lack it, and at least one.
-
     Args:
-        report: The comparison of the replicas.
         clusters: The results of checking the clusters behind the `tokens_to_count`.
         awaits_copies: Whether a key that is being copied counts with the copies that it is about to get.
     """

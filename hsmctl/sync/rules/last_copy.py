@@ -108,9 +108,7 @@ class RemovalRisks:
 def uneven_copies(problems: Sequence[OpenProblem], evidence: ClusterEvidence, leaving: int) -> list[OpenProblem]:
     """Return the problems of keys and users that only some HSMs hold, or hold in that form.
 
-    A user is uneven if its role differs or an HSM lacks it (`is_partial`). A key is uneven with any problem but
-    differing attributes or sharing. What no HSM lists any more (`vanished_in`) is left out, because a removal cannot
-    lose it.
+    What no HSM lists any more (`vanished_in`) is left out, because a removal cannot lose it.
 
     Here `leaving` is the number of HSMs that are removed. If the client host reaches more HSMs than that, a missing key
     or user that all of them have is left out, because one of those HSMs remains.
@@ -212,10 +210,9 @@ def _remaining(evidence: ClusterEvidence, leaving: Collection[str]) -> set[str]:
 def allowed_pauses(finding: StoredFinding, report: CoverageReport) -> int:
     """Return for how many pauses AWS may still copy a key that is at risk, before the removal is refused.
 
-    A key that is known to be new gets `PAUSES`. It gets `BUSY_PAUSES` if the counts change so quickly that they would
-    not show the loss of a single key (`smallest_gap` above 1). A missing key whose time of creation is unknown
-    (`age.earliest` is None) may be new, and gets `PAUSES`. Waiting cannot help with anything else, such as a user or a
-    key that had been on every HSM.
+    A new key gets more if the counts change so quickly that they would not show the loss of a single key. A missing key
+    whose time of creation is unknown may be new. Waiting cannot help with anything else, such as a user or a key that
+    had been on every HSM.
     """
     age = report.evidence.ages.get(finding.key.reference) if finding.key else None
     if age is None or age.was_everywhere:
@@ -391,12 +388,9 @@ def why_incomplete(report: CoverageReport, failed_count: int = 0) -> str:
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
     """Return the precondition that no key or user is known to be only on the HSMs that are removed.
 
-    It fails if `risks` has a copy at risk. The names of the copies are stored with `inputs`, so that a waiver covers
-    these and no later ones. If the keys could not be checked, it is unknown and fails too, unless `inputs` has the
-    operator's reason for going on.
+    The names of the copies are stored with `inputs`, so that a waiver covers these and no later ones.
 
-    Otherwise it holds. If some keys were only counted, it holds but is marked as `unknown`, and its `limit` says
-    what was left out.
+    If some keys were only counted, it holds but is marked as `unknown`, and its `limit` says what was left out.
     """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]
@@ -464,9 +458,7 @@ def support_advice(cluster_id: str) -> str:
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     """Yield the alternatives that a refusal offers, the safest first and the waiver last.
 
-    First come the repairs: `user repair` for named users, then either the passwords of the unlisted owners or the steps
-    that `sync check` suggests. If only listed keys or users are at risk, and at least one is a key, ways to locate it
-    follow: more passwords, a reading of each HSM, and AWS Support. No waiver is offered where the counts show a loss.
+    No waiver is offered where the counts show a loss.
     """
     support = support_advice(cluster_id)
     if any(copy.surplus for copy in risks.copies):

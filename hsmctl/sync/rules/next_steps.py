@@ -72,12 +72,11 @@ _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not
 def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tuple[SyncFinding, ...]:
     """Return the findings, each with its steps: those that are done, those due now, and later ones.
 
-    Each finding is advised alone at first. To save time after the first `MOST_DETAILED` (100) findings, keys that the
-    same HSMs lack share one list of steps. Such a key has the cause MISSING, or LOST if those HSMs once had it.
+    To save time after the first `MOST_DETAILED` (100) findings, keys that the same HSMs lack share one list of steps.
+    Such a key has the cause MISSING, or LOST if those HSMs once had it.
 
-    Two corrections follow. If a removal is due anywhere, a finding that would advise a hold gets the steps of that
-    removal instead, because a new hold would block it. And if an interrupted operation blocks a due step, resuming that
-    operation comes first.
+    If a removal is due anywhere, a finding that would advise a hold gets the steps of that removal instead, because a
+    new hold would block it.
     """
     steps_by_group: dict[object, Steps] = {}
     advised_findings = []
@@ -190,8 +189,7 @@ def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
     """Return the steps for a key that differs and for which no repair is known.
 
     A finding that names HSMs with other attributes but has no details (`clues`) does not say which attribute differs,
-    so a check with a login comes first. Otherwise the steps are to set a hold, ask AWS Support and check again. That
-    check is `--deep` if the difference shows only when the key is used (FAILED_PROOF).
+    so a check with a login comes first.
     """
     if finding.severity is SyncSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
         return _mark_due(_check_step(situation, "Find out which attribute differs", {"--via": "login"}))
@@ -490,8 +488,7 @@ def changing_cluster_steps(situation: Situation) -> Steps:
 def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
     """Return the step for a client host that has the HSMs' addresses but does not connect to all of them.
 
-    The step is to test the network, unless a test of the last 15 minutes reached every HSM; then it is AWS Support.
-    A successful connection is no such test, because it was before the fault.
+    A successful connection does not count as a test of the network, because it was before the fault.
 
     Args:
         probe: The `net probe` command for this host.

@@ -42,11 +42,8 @@ from hsmctl.sync.rules.sightings import CLOCKS_APART
 def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> SyncFinding | None:
     """Return an open problem as a finding, worded for the present; None if only its sentence was stored.
 
-    If a later check no longer listed the key or user at all (`vanished_in`), the finding says that it is or may be
-    lost. Otherwise the problem's `standing` decides. A CURRENT problem keeps its stored finding, with the HSMs of its
-    reading if that applies. Any other was not confirmed for a day, or names an HSM that has left the cluster
-    (HSM_GONE). It may be over, so it gets the severity UNSEEN ("could not be checked"), names no HSM, and its only step
-    is to check again.
+    A problem that was not confirmed for a day, or names an HSM that has left the cluster, may be over. It therefore
+    counts as unchecked, and names no HSM.
 
     Args:
         backups: The cluster's backups, to name those that may still have a lost key or user.
@@ -81,9 +78,8 @@ def merge_with_earlier_checks(
 ) -> tuple[SyncFinding, ...]:
     """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
 
-    A finding continues an open problem if both have the same kind (key, user and so on) and name, and share a key
-    reference. A problem without references, such as a user's, is indexed under "" and matches by kind and name alone. A
-    problem whose key or user has vanished is never continued.
+    A problem without references, such as a user's, is indexed under "" and matches by kind and name alone. A problem
+    whose key or user has vanished is never continued.
 
     A finding that continues no problem gets the cluster's present HSMs as `first_hsms`, by which repairs recognize the
     HSMs that join later. A finding that is not stored as a problem of the cluster (`is_cluster_problem`), such as a
@@ -120,9 +116,6 @@ def _merge_with_earlier(
 
     The start (`since`) is the older of the two. The exception is a key that was created after the earlier start
     (`made_after` is the earliest time at which it can have been created): the earlier finding was about another key.
-
-    If the result names no HSM, it mentions those that were named before. Last, the HSMs of the problem's reading
-    replace inferred ones.
     """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
@@ -146,8 +139,7 @@ def _with_earlier_suspects(finding: SyncFinding, named_ids: tuple[str, ...], clu
     """Mention the HSMs that an earlier check named, in a finding that names none itself.
 
     That happens, for example, while a new HSM has no counts yet. `named_ids` are saved in `named_before`, so that the
-    next check still has them. Those that are still in the cluster and not known to have the key replace the phrase
-    `NO_SUSPECT`, "the evidence does not show which one lacks it", in the finding's texts.
+    next check still has them.
     """
     finding = replace(finding, named_before=named_ids)
     suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
@@ -202,10 +194,7 @@ def _vanished_finding(
 ) -> SyncFinding:
     """Return the finding for a key or user that had a problem and is now on no HSM.
 
-    It is lost if the audit logs show no deletion. While the logs may be late or unreadable (the standing VANISHED), it
-    only may be lost, and the first step is to check again. If only the problem's sentence was stored, it is taken to be
-    about a key. The `sync dismiss` command names a key by its reference if the label looks like an option or cannot be
-    printed.
+    While the audit logs may be late or unreadable (the standing VANISHED), it is not yet called lost.
 
     Args:
         missed_at: When a check first did not list it.

@@ -114,8 +114,6 @@ class FinishedRepair(NamedTuple):
 def finish_repair(repair: Repair, situation: Situation, began: datetime, now: datetime) -> FinishedRepair | None:
     """Return the final state of a repair whose problem has disappeared; None unless it is shown to be solved.
 
-    A failed HSM must have been replaced and removed, and its last row is then ticked.
-
     A missing key needs a sync check that covered the keys and passed after `began`. The addition and the removal are
     ticked only if they took place, because AWS may have copied the key by itself.
     """
@@ -170,12 +168,8 @@ def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
 def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | None:
     """Return the checklist for a finding whose steps have been derived; None if no step is due.
 
-    A finding about an HSM of the cluster goes to `repair_of_hsm`.
-
-    Two findings can get the seven rows. One is a key that an HSM lacks (MISSING), or had before and no longer has
-    (LOST). The other is an HSM whose number of keys in CloudWatch (`KEY_METRIC`) stays behind the others
-    (`LASTING_GAP`), which is how a missing key shows if hsmctl cannot log in as its owner. While the cluster has a
-    failed HSM, both get the plain list, as does every other finding.
+    A key count that stays behind gets the rows of a missing key, because that is how the key shows if hsmctl cannot log
+    in as its owner.
     """
     repair = checklist_of_steps(finding.steps)
     if repair is None:
@@ -193,9 +187,7 @@ def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | No
 def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> Repair | None:
     """Return the checklist for an HSM that has failed, or is being deleted after it was replaced.
 
-    Its rows are: add an HSM (0), check the keys (1), and remove the HSM (2). Row 0 is current while a replacement is
-    still to be ordered or does not work yet. Row 2 is current once a recent check has covered the remaining HSMs, or
-    the deletion has begun. Any other HSM gets a plain list of its steps.
+    Its rows are: add an HSM (0), check the keys (1), and remove the HSM (2).
     """
     repair = checklist_of_steps(steps)
     bought_ids = replacement_ids(hsm, situation)
@@ -255,12 +247,7 @@ class _MissingKeyRows:
         self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in original_ids) or self._removed_ids
 
     def repair(self) -> Repair:
-        """Return the checklist; only the plain list if the keys must be checked before anything else can be said.
-
-        The seven rows apply if the finding's steps begin with the hold, or if the faulty HSM was replaced and only the
-        last check is left. The due step takes the title of the current row. It keeps its own if it is a wait, a request
-        to AWS Support (EVIDENCE) or a command that has no row of its own.
-        """
+        """Return the checklist; only the plain list if the keys must be checked before anything else can be said."""
         checklist = self._plain_list
         is_replaced = bool(self._joined_hsms and self._removed_ids) and not self._finding.hsms
         if not is_replaced and self._finding.steps[0].action is not StepAction.HOLD:
@@ -290,12 +277,8 @@ class _MissingKeyRows:
     def _current_row(self) -> int:
         """Return the index of the current row: by the due command, or else by how far the cluster has come.
 
-        A command in `_ROWS_BY_VERB` names its row. Any other step, such as `sync check` or `hsm wait`, could belong to
-        several rows, so the latest stage that the cluster shows decides. If a faulty HSM is being deleted, that is the
-        removal. If an HSM is being created, it is the addition, and if one has joined, its verification.
-
-        If the HSMs have not changed yet, the 15 minutes' wait comes first. After it, the row is the addition if the
-        faulty HSM is known, and else the search for that HSM.
+        A step such as `sync check` or `hsm wait` could belong to several rows, so the latest stage that the cluster
+        shows decides.
         """
         plain_list = self._plain_list
         if (position := _ROWS_BY_VERB.get(_row_verb(plain_list.due, self._finding.steps))) is not None:
@@ -322,9 +305,7 @@ class _MissingKeyRows:
     def _rows(self, current: int) -> list[tuple[str, bool]]:
         """Return the title of each of the seven rows, and whether it is done.
 
-        The hold counts as set even if it was released since. The faulty HSM is named once it is known, with "probably"
-        if the evidence is not certain and the HSM has not been removed. The addition names the zones of the HSMs that
-        have joined or, before any has, those of the faulty HSMs. It is done when all new HSMs are ACTIVE.
+        The hold counts as set even if it was released since.
         """
         situation = self._situation
         held_at = situation.actions.held_at

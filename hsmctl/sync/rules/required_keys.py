@@ -110,13 +110,6 @@ def accept_command(users: Sequence[str], section: ClusterSection | None) -> Comm
 def listing_gap(scope: KeyScope | None, required: RequiredUsers) -> SyncFinding | None:
     """Return a finding that says why the listing of a cluster's keys is not enough; None if it is.
 
-    Every user that the context logs in as must have listed keys. Beyond that, the listing is enough (`scope.is_enough`)
-    if it covers every key, or if all crypto users that it lacks are accepted.
-
-    Otherwise the finding names the first cause that applies: the cluster's users are unknown (`scope.unlisted` is
-    None), a user's listing is incomplete, or users that are not accepted were left out (`scope.missing`). Only the last
-    has steps: to list the first such user's keys, or to accept those users.
-
     Args:
         scope: Whose keys were listed; None if no crypto user logged in.
     """

@@ -176,8 +176,7 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
     of a cluster could not be read.
 
     A key that is missing, changed or has too few copies gives the exit code NO. It gives only PARTIAL if a replica or
-    some of its objects could not be read, because the key may be there. Sentences about such keys are put before the
-    result's own.
+    some of its objects could not be read, because the key may be there.
     """
     report = result.report
     missing_key_exit_code = ExitCode.NO if result.has_whole_listings else ExitCode.PARTIAL
@@ -206,13 +205,7 @@ def with_requirements(result: ComparisonResult, requirements: Requirements) -> C
 def _with_baseline(result: ComparisonResult, baseline: Baseline, missing_key_exit_code: ExitCode) -> ComparisonResult:
     """Return the result with its changes since the baseline.
 
-    If no replica could be read, nothing is compared, and the check is PARTIAL. So it is if the baseline has keys of a
-    crypto user who could not list them now (`unread_users`); those keys are not called missing. Any other key that is
-    gone or has another value fails the check. A user with keys of whom the baseline has nothing (`uncovered_users`) is
-    only mentioned.
-
-    Args:
-        missing_key_exit_code: The exit code if keys are missing or changed.
+    The keys of a crypto user who could not list them now are not called missing.
     """
     if len(result.report.unreadable) == len(result.report.readings):
         return _add_failure(result, ["No keys were compared with the baseline"], ExitCode.PARTIAL)

@@ -122,7 +122,7 @@ def key_sightings(
 
     A key is `IN_ORDER` if it is listed and consistent, also if it was imported again under another reference. It is
     `ABSENT` if it is not listed although the listing would have shown it. For that, the listing must cover the subject
-    under which the key was reported, or the keys of its owner. Any other key gets no sighting.
+    under which the key was reported, or the keys of its owner.
 
     Args:
         in_order: Each listed key, and whether it is consistent on all HSMs.

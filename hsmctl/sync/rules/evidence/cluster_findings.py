@@ -56,10 +56,6 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
     """Yield one finding for each cause.
 
     A difference in the counts that a missing key or user explains gets no finding of its own; it is evidence in theirs.
-
-    Args:
-        key_counts: The recent history of each HSM's key count, from which `KeyLocator` works out the HSMs that lack a
-            key.
     """
     locator = KeyLocator(evidence, key_counts)
     yield from _connection_findings(evidence)
@@ -81,13 +77,6 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report each crypto user who could not log in, with the next step.
 
     A user who is locked or has another defect (`troubles`) is skipped, because the finding about that user says why.
-    For most errors, the next step is the error's own hint.
-
-    A password that was refused, now (`PinRefused`) or earlier (`LoginBlocked`), gets two steps: supply the current
-    password, then check again. `password_step` words the first from what the journal knows of the password, with two
-    exceptions. If the team's shared state records a refusal of the same file or secret (`SourceBlocked`), and there is
-    neither a newer location nor a command to offer, the step gives that error's hint. Otherwise, if hsmctl has never
-    changed the password (`change` is None), the step is to ask the user's owner.
 
     `moved_to` is where hsmctl stored a new password, if the settings still read the old location. That explains the
     refusal. Without it, the finding adds the other possible cause: the password differs between HSMs.
@@ -134,12 +123,7 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
 
 
 def _connection_repair(evidence: ClusterEvidence) -> str:
-    """Return the command for a client host that is not connected to all healthy HSMs; else empty.
-
-    `connected` is the number of HSMs that the host reaches, and `members` the number that are ACTIVE or DEGRADED. If
-    the addresses in the host's configuration (`configured`) are wrong, the command corrects them. Otherwise it probes
-    the network.
-    """
+    """Return the command for a client host that is not connected to all healthy HSMs; else empty."""
     if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
         return ""
     if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
@@ -156,16 +140,8 @@ def _hint_steps(hint: str) -> tuple[NextStep, ...]:
 def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     """Report what kept the check from reaching the cluster, in this order.
 
-    First, a cluster without an ACTIVE HSM.
-
-    Second, each level of evidence that could not be read (`failures`). It is left out if another finding has the same
-    error: a failed login, or a listing that was refused because of keys that are on one HSM only (`unavailable_keys`).
-    Its next step is the error's hint. But if the keys could not be listed while the host misses HSMs, that is the
-    likely cause, and the repair of the connection is advised.
-
-    Third, a client host that misses some of the `members`, the ACTIVE and DEGRADED HSMs.
-
-    Last, as a note, each HSM that is being added or removed (`moving`).
+    If the keys could not be listed while the host misses HSMs, that is the likely cause, so the repair of the
+    connection is advised.
     """
     kind = EvidenceKind.CONNECTION
     connected = evidence.connected
@@ -269,10 +245,7 @@ def _quorum_findings(
 ) -> Iterator[SyncFinding]:
     """Report quorum values that differ between HSMs, and too few approvers.
 
-    A value on which the HSMs disagree is repaired by setting it again, which takes three approvers. With fewer, the
-    advice is to switch that quorum off by setting it to 1, provided that changing a quorum needs no approval itself
-    (the value of the service `quorum` is 0). Otherwise only the administrators can help. Changes of quorums that are
-    missing from some HSM's audit log are attached as `clues`; only logs without known gaps (`whole_logs`) are compared.
+    A value on which the HSMs disagree is repaired by setting it again, which takes three approvers.
 
     The largest quorum needs one spare approver. For a quorum of 2, three approvers pass, two give a NOTE, and one is
     DRIFT.

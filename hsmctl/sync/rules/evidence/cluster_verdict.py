@@ -126,12 +126,7 @@ class CoverageReport:
 
     @property
     def headline(self) -> str:
-        """Return the result in one sentence: the worst problem, or what agrees.
-
-        Without a problem, the sentence names the best evidence that there is: listed keys, else listed users, else the
-        counts. If there are only counts, and the check has notes or the counts change too quickly to show a single key,
-        it only says that no difference has lasted.
-        """
+        """Return the result in one sentence: the worst problem, or what agrees."""
         if problems := self.problems:
             sentence = problems[0].sentence
             if len(problems) > 1:
@@ -187,10 +182,7 @@ class CoverageReport:
     def _other_keys(self) -> str:
         """Return the sentence about the keys that were not listed; empty if there is nothing to say.
 
-        The key scope is `complete` if every crypto user listed its keys, or if AWS counts no key beyond those listed.
-        `unseen_keys` is by how many keys AWS's count exceeds the listing, and `unlisted` are the crypto users who did
-        not list theirs. So a complete scope gets a sentence only to explain a higher count, or to say that the unlisted
-        users have no keys.
+        A complete scope gets a sentence only to explain a higher count, or to say that the unlisted users have no keys.
         """
         scope = self.evidence.key_scope
         if scope is None:
@@ -301,12 +293,7 @@ def judge(evidence: ClusterEvidence, vanished: Sequence[SyncFinding] = ()) -> Co
 
 
 def judge_parked(cluster_id: str, parking: Parking, now: datetime) -> CoverageReport:
-    """Return the report on a parked cluster, which was scaled to no HSMs and has its keys only in a backup.
-
-    The cluster passes unless something threatens those keys, such as the backup's expiry (`parking.risk`). In that
-    case, the only finding of `judge`, that there is no HSM, keeps its severity and gets the text and the fix of that
-    risk.
-    """
+    """Return the report on a parked cluster, which was scaled to no HSMs and has its keys only in a backup."""
     report = replace(judge(ClusterEvidence(cluster_id=cluster_id, active=(), at=now)), parking=parking)
     if not parking.risk:
         return replace(report, findings=(), verdict=SyncVerdict.PARKED)
@@ -355,12 +342,7 @@ def _count_surplus(surplus: int) -> str:
 
 
 def _verdict(evidence: ClusterEvidence, findings: Sequence[SyncFinding]) -> SyncVerdict:
-    """Return the verdict word. A known error counts more than missing evidence.
-
-    The severities are DRIFT (something is wrong), ATTRIBUTES (only a key's attributes differ) and UNSEEN (something
-    could not be checked). The verdict is UNKNOWN if neither users nor keys were listed, and a source failed or there is
-    no ACTIVE HSM.
-    """
+    """Return the verdict word. A known error counts more than missing evidence."""
     severities = {finding.severity for finding in findings}
     if SyncSeverity.DRIFT in severities:
         return SyncVerdict.NOT_IN_SYNC

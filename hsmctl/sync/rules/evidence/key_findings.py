@@ -128,15 +128,9 @@ def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severi
 def _missing_key_finding(key: ReportedKey, location: KeyLocation, evidence: ClusterEvidence) -> SyncFinding:
     """Return the finding about a key that is not on every HSM, worded by its age and by how well it is located.
 
-    The severity is DRIFT, with two exceptions for a key whose cause is MISSING and whose value does not differ. A new
-    key is only a NOTE. A key that is young but not new is UNSEEN: an earlier check reported it before its age was
-    known.
+    A key that is young but not new is UNSEEN: an earlier check reported it before its age was known.
 
-    A DRIFT finding adds that AWS may still be copying the key if nothing rules that out (`may_be_new`). These rule it
-    out: another cause than MISSING; a check that saw the key on every HSM (`was_everywhere`); a logged creation
-    (`made_at`), since a young key would not be DRIFT; and an open problem that has lasted 15 minutes (`is_overdue`). So
-    does `location.settled`, which means that the counts or earlier listings show the key missing for 15 minutes or
-    more.
+    `location.settled` means that the counts or earlier listings show the key missing for 15 minutes or more.
     """
     age = evidence.ages.get(key.reference, KeyPast())
     if evidence.is_new(key) and location.cause == MISSING and not _differing_value_attributes(key):
@@ -268,9 +262,7 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
 def _present_key_finding(key: ReportedKey, evidence: ClusterEvidence) -> SyncFinding | None:
     """Return the finding about a key that no HSM is known to lack; None if the key is consistent.
 
-    The first case that applies decides. A differing key value is DRIFT, and has no repair. Differing attributes, or an
-    owner or shared user whose access is not the same on every HSM, can be repaired. A key that was listed without its
-    coverage cannot be judged. Counts and logs cannot show on which HSM something differs.
+    Counts and logs cannot show on which HSM something differs.
     """
     if differing_values := _differing_value_attributes(key):
         finding = _base_finding(

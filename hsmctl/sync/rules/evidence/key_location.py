@@ -121,10 +121,6 @@ class KeyLocator:
         and those on which a copy `failed`. `age` has when the key was created (`made_at`), or else the start of a check
         that did not list it yet (`made_after`); `earliest` is the first of these two that is known. `counts` has the
         `gaps` by HSM id and the minute `since` which they exist, or is None if they cannot be those of this key.
-
-        The cause is HALF_DELETED if any HSM logged a deletion, LOST if every HSM that lacks the key once had it, and
-        else MISSING. The key is `settled` if its gap is at least 15 minutes old or, without a gap, if a check that long
-        ago listed the same missing keys.
         """
         logged = self._logged[key.reference]
         age = self._evidence.ages.get(key.reference, KeyPast())
@@ -174,24 +170,10 @@ class KeyLocator:
         """Return the HSMs that lack the key, the candidates, and whether the HSMs that lack it are certain.
 
         The counts name an HSM that is behind by as many keys as are missing. The logs name an HSM that deleted the key,
-        or the one HSM that got no copy. Every HSM that is behind at all is a candidate. The first of these cases that
-        applies decides:
+        or the one HSM that got no copy. Every HSM that is behind at all is a candidate.
 
-        1. The listing and the counts may cover different HSMs (not `sees_every_hsm`). Only a logged deletion names an
-        HSM, and a failed copy makes it a candidate.
-
-        2. HSMs logged the key's deletion. They lack it, and so do the others that the counts name, if the counts name
-        the deleting HSMs too.
-
-        3. The counts name HSMs. They are believed if the keys of all crypto users were listed (`sees_every_key`), or if
-        the logs name no other HSM.
-
-        4. The logs name an HSM. It is believed if no HSM is behind, or if it is behind itself and the counts name none.
-
-        5. Otherwise there are only candidates.
-
-        Only cases 2 and 3 can be certain. That needs gaps that were steady for 15 minutes and have no other
-        explanation: all keys were listed, or the logged deletions match the gaps exactly.
+        Certainty needs gaps that were steady for 15 minutes and have no other explanation: all keys were listed, or the
+        logged deletions match the gaps exactly.
         """
         evidence = self._evidence
         deleted = set(logged.deleted)
@@ -231,8 +213,7 @@ class KeyLocator:
     def _left_out_of_copy(self, key: ReportedKey, logged: LoggedKey) -> set[str]:
         """Return the one HSM that got no copy of the key, if the logs show one.
 
-        The client that makes a key copies it to the other HSMs, which log that. If exactly one HSM has no such entry,
-        it is returned if it logged a failed copy or the key is younger than 15 minutes.
+        The client that makes a key copies it to the other HSMs, which log that.
 
         AWS copies keys too, without an entry. So if only the HSM that made an older key has an entry, that shows
         nothing. Neither does the lack of an entry in a log that has omissions, or that began (with sequence number 0)
@@ -254,12 +235,8 @@ class KeyLocator:
     def _holders(self, counts: CountGaps | None) -> set[str]:
         """Return the HSMs with the highest count, if recent and exact counts show that they have every missing key.
 
-        The counts are exact if they are at most 5 minutes old (`FRESH`), would show the loss of a single key
-        (`trend.smallest` is 1), and the listing covers every HSM and every crypto user.
-
-        The HSMs then have every missing key if another HSM is behind by all of them. On a quiet cluster it is also
-        enough that they count as many keys as were listed, and that the gaps add up to at least the number of missing
-        keys.
+        They have every missing key if another HSM is behind by all of them. On a quiet cluster it is also enough that
+        they count as many keys as were listed, and that the gaps add up to at least the number of missing keys.
         """
         evidence = self._evidence
         if counts is None or self._now - counts.at > FRESH:

@@ -143,8 +143,7 @@ def _locate_problem(
 ) -> tuple[tuple[str, ...], datetime | None, tuple[Clue, ...]]:
     """Return the HSMs on which the user is missing or locked, since when, and the evidence for that.
 
-    A missing user is located by the free user slots. A lock is located by the logged failed logins, but only if it is
-    on some HSMs and not all of them logged those. No HSM is returned if the counts and logs cannot tell.
+    No HSM is returned if the counts and logs cannot tell.
 
     Args:
         changes: The changes of this user that some HSMs logged and one did not.
@@ -186,11 +185,7 @@ def _hsms_without_users(evidence: ClusterEvidence) -> tuple[str, ...]:
 def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
     """Return the HSMs known to have a user who is missing elsewhere: those with the fewest free user slots.
 
-    With 1000, 1000 and 1001 free slots, these are the first two HSMs. In `counts.gaps`, an HSM's gap is how many users
-    it has fewer than the fullest HSM, so theirs is 0.
-
-    Return none if the user's role differs too, if the counts do not also show which HSMs lack the user, or if they are
-    more than five minutes old (`FRESH`).
+    With 1000, 1000 and 1001 free slots, these are the first two HSMs.
     """
     if (
         UserDefect.COVERAGE not in user.troubles
@@ -230,20 +225,8 @@ def kms_user_repair(cluster_id: str) -> Command:
 def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
     """Yield the commands that can repair the user. If there are several, the operator chooses one.
 
-    The first case that applies decides:
-
-    1. If kmsuser, as which KMS logs in, is only locked or missing, its key store is repaired. `user repair` is the
-    alternative for a cluster without a key store.
-
-    2. If the roles differ, one is kept and the user with the other role is deleted. Keeping the admin is not offered if
-    this check has logged in, or tried to, as that crypto user (`as_users`, `failed_logins`), because the crypto user's
-    keys would be lost.
-
-    3. A user who is only locked is unlocked.
-
-    4. If only the quorum key differs, it is registered again.
-
-    5. Anything else is left to `user repair`.
+    Keeping the admin is not offered if this check has logged in, or tried to, as that crypto user, because the crypto
+    user's keys would be lost.
     """
     cluster_id = evidence.cluster_id
     name = user.name

@@ -390,10 +390,6 @@ def _verdict(
 ) -> SyncVerdict:
     """Return the verdict. A known difference outweighs anything that could not be read.
 
-    Without a difference, the verdict is UNKNOWN if no replica was read. It is INCOMPLETE if a replica or object was not
-    read, if the replicas of one cluster hide different numbers of objects, or if keys are changing or being copied
-    (`UNSETTLED`).
-
     Args:
         all_proved: Whether there are keys, all were verified cryptographically, and no object was hidden. Only that, on
             two or more replicas, gives IN_SYNC.

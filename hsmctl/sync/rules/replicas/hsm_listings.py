@@ -37,11 +37,7 @@ class ReportedListing(NamedTuple):
 def find_contradiction(cluster: ReportedListing, hsms: Sequence[ReportedListing]) -> str:
     """Return how the listings of the HSMs contradict that of the cluster; empty if they do not.
 
-    The HSMs together must have exactly the cluster's serial numbers, and may list no key that the cluster does not.
-    Each key of the cluster must be on at least one HSM, and its coverage must fit the number of HSMs that list it.
-
-    A key's `differing` names the attributes on which the cluster says that its HSMs disagree. If there are any, the
-    HSMs' copies must really differ. If there are none, every copy must have the label that the cluster shows.
+    A key's `differing` names the attributes on which the cluster says that its HSMs disagree.
     """
     if sorted(serial for hsm in hsms for serial in hsm.serials) != sorted(cluster.serials):
         return "the serial numbers of the individual HSMs do not match the cluster's"
