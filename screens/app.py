@@ -311,9 +311,7 @@ class HsmctlApp(SessionApp):
     def _visit(self, location: ScreenLocation) -> None:
         """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced.
 
-        The location's cluster and token are remembered (`_cluster_id`, `last_token`) as the ones to which the tabs
-        lead; the fleet screen clears both. Leaving a screen that shows the result of a repair dismisses that result,
-        unless the user goes to the Sync screen for its details.
+        The location's cluster and token are remembered as the ones to which the tabs lead.
         """
         self._start_on = ""
         source = self.current_screen
@@ -394,9 +392,6 @@ class HsmctlApp(SessionApp):
 
     def _open_first_screen(self, _: object) -> None:
         """Leave the fleet screen after the first listing, if there is only one thing to show.
-
-        That is the only cluster or, in a context without AWS, the tokens. Nothing happens if the user is already typing
-        or has opened another screen.
 
         This is called for all new data, but acts only while `_start_on` names a screen. The start of the app and each
         switch of contexts set that name; the first listing or any visit to a screen clears it.

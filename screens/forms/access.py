@@ -96,8 +96,7 @@ def add_client(situation: FormSituation) -> Layout:
     """Ask which host becomes a client; for one that the context lacks, also how it is reached.
 
     The field `peers` is whom to allow in the cluster's security group. If it is left empty, the rule is derived from
-    the host's `source`, its instance, interface or address in AWS; without a source nothing is allowed. The CA
-    certificate is folded under "Advanced" if the settings already name an existing file for it.
+    the host's `source`, its instance, interface or address in AWS; without a source nothing is allowed.
     """
     form = situation.form
     context = situation.connection.context

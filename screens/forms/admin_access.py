@@ -62,12 +62,7 @@ class AdminNeeds(NamedTuple):
 
 
 def read_admin_needs(situation: FormSituation) -> AdminNeeds:
-    """Find out what a change needs, on a thread and without a login. If that fails, its plan will say why.
-
-    A `key` command needs only the approvals of the chosen keys' own quorum. Another command needs nothing unless it is
-    in `_SERVICES`, has a cluster and has the field `admin_key`. Otherwise the cluster's quorum and its admins are read;
-    approvals count only if the form has the field `bundle`.
-    """
+    """Find out what a change needs, on a thread and without a login. If that fails, its plan will say why."""
     form = situation.form
     if form.path[0] == "key":
         return AdminNeeds(_key_approvals(situation))

@@ -73,8 +73,7 @@ def _command_fields(command: Command) -> Iterator[Field]:
     """Yield the fields that one `config set` needs: first for blank names in its keys, then for blank values.
 
     A *section* here is the start of a dotted key up to its blank name. So `tokens.NAME.password` with a blank value
-    gives two fields: `tokens.NAME`, labelled "Token", and the password. A command without any blank gives one check
-    box.
+    gives two fields: `tokens.NAME`, labelled "Token", and the password.
     """
     settings = settings_in(command)
     open_sections = dict.fromkeys(filter(None, map(_prefix_up_to_blank, settings)))
