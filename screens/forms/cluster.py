@@ -37,9 +37,7 @@ _SINK_HELP = "Where the generated password is saved. hsmctl asks for it until th
 def add_hsm(situation: FormSituation) -> Layout:
     """Ask for the AZ and the number, and show what the HSMs cost.
 
-    With "Balanced" the command gets only the number. A chosen AZ is instead passed once for each HSM. An uninitialized
-    cluster can have only one HSM, so the number is not asked. If the screen supplies no cluster, or several AZs were
-    typed, the command's generated default form is used.
+    An uninitialized cluster can have only one HSM, so the number is not asked.
     """
     form = situation.form
     cluster = situation.cluster
@@ -148,12 +146,9 @@ def _restore_layout(situation: FormSituation) -> Layout:
 def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
     """Return the fields that choose the cluster's client hosts, and those that add a new host.
 
-    The choice is hidden if the context has fewer than two hosts, or if the cluster has a table already. A host is
-    "free" if it serves no other cluster.
+    A host is "free" if it serves no other cluster.
 
-    Since there may be no free host, a new one can be entered, but only in a named AWS context (`takes_new_hosts`). The
-    fields for its details appear once a name is typed that the context does not have; a known name is shown as an
-    error.
+    Since there may be no free host, a new one can be entered, but only in a named AWS context (`takes_new_hosts`).
     """
     hosts = Field(
         name=HOSTS,
@@ -184,15 +179,7 @@ def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
 
 
 def _create_or_finish_layout(situation: FormSituation) -> Layout:
-    """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps.
-
-    The fields for the CA and the hardware roots appear if the cluster's certificate is still to be signed, and those
-    for admins if it is still to be activated. A cluster from a backup needs neither. A place for the admin's password
-    is required unless the context has one.
-
-    Client hosts and a CA file of its own are asked for only if the cluster can still get a table: it is new, or it is
-    unsigned, has no table, and no signed certificate was typed.
-    """
+    """Return the form for a new cluster; for an existing one, it shows only the fields of the remaining steps."""
     form = situation.form
     context = situation.connection.context
     given_name = first({**situation.typed, **situation.filled}, "name")
@@ -341,7 +328,7 @@ def _ca_fields(situation: FormSituation, authorities: Sequence[Pick], values: Fi
     """Yield the choice of the CA and the fields of every kind; only those of the chosen kind are shown.
 
     The kinds are `files` (a key file), `token` (a key in a cluster or token), `offline` (the CSR is signed elsewhere),
-    `new` (hsmctl creates a CA) and `lab`. An option that was typed after `:` preselects its kind.
+    `new` (hsmctl creates a CA) and `lab`.
 
     Args:
         authorities: The kinds to offer; the first is the default.

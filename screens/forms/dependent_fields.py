@@ -50,11 +50,6 @@ def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValu
 
     A field is never hidden if it is in `situation.typed`: its value came with the command that opened the form, which
     the operator typed at the `:` prompt or took from a suggestion. A `rare` field is folded under "Advanced".
-
-    Args:
-        situation: The command's whole form, the settings, and the values that came with the command.
-        values: The current texts of all fields, by field name. A field can have several; the `first` decides whether it
-            is set.
     """
     if field.name in situation.typed:
         return field
@@ -64,13 +59,7 @@ def hide_if_irrelevant(situation: FormSituation, field: Field, values: FieldValu
 
 
 def _is_needless(situation: FormSituation, field: Field, values: FieldValues) -> bool:
-    """Return whether the field has no effect. A field counts as set if it is neither empty nor at its default.
-
-    Once a group of `ALTERNATIVES` has a set field, the fields of the unused groups are needless. `--yes` of the sync
-    commands is needless in the lab whose keys are samples that may be used without permission (`sample_keys`).
-    `--assumptions` of `doctor` is needless on real AWS, and once a cluster is named. A field in `NEEDS` is needless
-    until the field that it needs is set.
-    """
+    """Return whether the field has no effect. A field counts as set if it is neither empty nor at its default."""
     form = situation.form
     command = " ".join(form.path)
     context = situation.connection.context

@@ -29,9 +29,8 @@ _OLD_KEY = (
 def set_attributes(situation: FormSituation) -> Layout:
     """Offer to turn each use of the key on or off. Other attributes can be typed.
 
-    Each offer reverses a present value, such as `sign=false` for a key that can sign. `extractable` is offered only as
-    false, because PKCS#11 does not let it become true again. `trusted` is offered only for a key that can wrap, because
-    it allows wrapping the keys that demand a trusted one. The field `pair` is shown only if the selected row is a pair.
+    `extractable` is offered only as false, because PKCS#11 does not let it become true again. `trusted` is offered only
+    for a key that can wrap, because it allows wrapping the keys that demand a trusted one.
     """
     form = situation.form
     key = chosen_key(situation)

@@ -41,11 +41,8 @@ _CAUSES = {
 def with_lint_remarks(layout: Layout, situation: FormSituation) -> Layout:
     """Add the remarks to a form that creates, changes or shares a key; other layouts are returned unchanged.
 
-    Only fields that are shown and filled count. A field has room for one remark, so the rules are applied in reverse,
-    and the first broken rule wins. The remark's "w" is the key that accepts a finding on the Keys screen.
-
-    Args:
-        situation: What was known when the form opened: its command (`form.path`), the cluster and the selected rows.
+    A field has room for one remark, so the rules are applied in reverse, and the first broken rule wins. The remark's
+    "w" is the key that accepts a finding on the Keys screen.
     """
     if situation.form.path not in _VERBS:
         return layout
@@ -67,12 +64,8 @@ def with_lint_remarks(layout: Layout, situation: FormSituation) -> Layout:
 def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[str, Broken]]:
     """Return the id and the result of each lint rule that the resulting key would break.
 
-    A form with a label creates a new key. Any other changes the first selected key, whose flags are overridden by the
-    typed ones.
-
     The rule on sharing applies only in a cluster, and reads cloudhsm-cli's report on the key. For a new key that report
-    is made up, with a quorum of 2 if the form sets any. The form's users are added to it as sharing the key on all HSMs
-    (`FULL`); the rule allows `FEW` (2) of them.
+    is made up, with a quorum of 2 if the form sets any.
     """
     words = (word for name in _ATTRIBUTE_FIELDS for word in values.get(name, ()))
     attributes = parse_attributes(word for word in words if word)
@@ -106,8 +99,8 @@ def _broken_rules(situation: FormSituation, values: FieldValues) -> list[tuple[s
 def _new_key(values: FieldValues, attributes: dict[str, bool], *, is_generated: bool) -> Key:
     """Return the secret or private key that these values would create.
 
-    The field `kind` has the key's type, and `PAIRED` are the types that come as a pair. Without a known type, as for an
-    import, the result is an approximation, since the file may hold any object: a secret key without a label.
+    Without a known type, as for an import, the result is an approximation, since the file may hold any object: a secret
+    key without a label.
 
     Only a generated key is `local` and `always_sensitive`, and only that can be `never_extractable`, as in PKCS#11.
 

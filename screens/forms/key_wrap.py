@@ -27,9 +27,8 @@ _AES_WRAPS = ("aes-kwp", "aes-kw", "aes-gcm", "aes-pkcs5-pad")
 def wrap_key(situation: FormSituation) -> Layout:
     """Ask for the one wrapping key that is needed, and offer its algorithms.
 
-    The form's own field `way` chooses between a listed key and a partner's RSA public key in a file. A key with
-    CKA_WRAP_WITH_TRUSTED allows only listed keys that are trusted, or whose CKA_TRUSTED could not be read (`unknown`).
-    Without a selected key, or if arguments were typed after `:`, the command's generated default form is used.
+    A key with CKA_WRAP_WITH_TRUSTED allows only listed keys that are trusted, or whose CKA_TRUSTED could not be read
+    (`unknown`).
     """
     form = situation.form
     key = chosen_key(situation)

@@ -60,7 +60,6 @@ def layout_for(situation: FormSituation, *, at_once: bool = False) -> Layout:
     The order matters: jobs take their fields from `with_picks`, and `with_fields_named` needs the final labels.
 
     Args:
-        situation: The command's fields, and what the screen knows, such as its cluster and selected rows.
         at_once: Whether the form is submitted without waiting for the user. It is then the generated form, so that no
             suggestion is added to what was typed.
     """

@@ -61,8 +61,7 @@ def waiver_form(row: KeyGroupRow, place_name: str, today: date) -> Form:
 def typed_waivers(row: KeyGroupRow, place: str, values: FieldValues, today: date) -> list[Waiver]:
     """Return a waiver for each finding that is ticked in the filled-in form, without duplicates.
 
-    A waiver's `about` says which keys it covers. It is `place` for all keys there, and otherwise the key's label, or
-    its id if it has no label. The label is escaped, because `about` is read as a pattern with wildcards.
+    The label is escaped, because `about` is read as a pattern with wildcards.
 
     Raises UsageError if a value is missing or invalid.
 

@@ -57,7 +57,6 @@ _PLACEHOLDERS = frozenset(("CLUSTER", "FILE", "HOST", "ID", "KEY", "NAME", "NUMB
 def typed_values(form: Form, text: str, shorthand: Callable[[str], str] | None = None) -> FieldValues:
     """Parse `text`, the arguments that were typed after a command's name, into values by field name.
 
-    Each bare word goes to the next positional field without a value; one that takes `several` values gets all the rest.
     Raises UsageError if the command does not take these arguments.
 
     Args:
@@ -289,10 +288,6 @@ class _FormRun:
     async def plan(self, typed: FieldValues, *, may_ask: bool = True) -> None:
         """Make and show the plan without opening the form first.
 
-        The form opens after all if a value or password is refused, or if the plan is cancelled and its failed checks
-        advise a field of the command. When the form opens in place of the plan, keys that were typed ahead for the plan
-        are dropped.
-
         Args:
             may_ask: Whether the form also opens if the plan lacks an approval file or an MFA key.
         """
@@ -400,9 +395,6 @@ class _FormRun:
 
     async def _confirm(self, plan: Plan, values: FieldValues, fields: Sequence[Field] = ()) -> bool:
         """Show the plan and apply it if confirmed; return whether it was.
-
-        Just before its first step, the settings typed into the form are saved, and the table is told to select the
-        resulting row. If the plan is cancelled, those settings are dropped.
 
         Args:
             values: The values from which the plan was made, and with which its window can make it again.

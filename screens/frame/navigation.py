@@ -40,13 +40,6 @@ class Navigation:
     def go(self, noun: str, name: str = "") -> None:
         """Open the screen `noun`, as for the typed line `:sync orders`.
 
-        The first of these cases applies. If a token is meant, the screen opens for that token. If a cluster is needed
-        but AWS has not listed the clusters yet, the request waits for `go_if_postponed`; one is needed if a name was
-        typed, or if the screen's command accepts an argument (`takes`). The HSM screen opens for the named or selected
-        HSM. Any other screen opens for the cluster that was found, or without one if no name was typed.
-
-        What remains is a name that several clusters have, or none, and the user is warned.
-
         Args:
             name: A cluster or token, or for the HSM screen the end of an HSM's id; empty for the current one.
         """
@@ -80,12 +73,7 @@ class Navigation:
             self.go(noun, name)
 
     def go_up(self) -> None:
-        """Open the screen one level above this one.
-
-        An HSM leads to its cluster's list of HSMs, and a token's KEY or SYNC tab to the list of tokens. Other screens
-        that were opened from a token lead back to its keys. A cluster's tabs lead to its overview, and everything else
-        to the list of clusters.
-        """
+        """Open the screen one level above this one."""
         screen = self._screen
         app = screen.hsmctl_app
         if screen.noun == HSM.name:
@@ -102,9 +90,7 @@ class Navigation:
     def open_problem(self, problem: Problem) -> None:
         """Open the screen that shows a problem best, at its row.
 
-        A problem without a cluster opens its operation, whose id is `problem.about`, or the comparison of its tokens,
-        whose names are in `problem.hsms`. If it has neither, or if its screen is already shown, the details of the
-        selected row open instead.
+        Without a cluster, `problem.about` has the id of an operation, or `problem.hsms` the names of tokens.
         """
         app = self._screen.hsmctl_app
         noun = screen_of_problem(problem)
@@ -127,12 +113,7 @@ class Navigation:
         return fleet.clusters is None and fleet.error is None
 
     def _find_cluster(self, name: str) -> Cluster | None:
-        """Return the named cluster or, without a name, the current one; None if there is none.
-
-        The UI can show several contexts (sets of settings and AWS credentials), and a name is looked up in the screen's
-        own context first. A screen that shows a token may have no current cluster; if only one cluster exists, that is
-        taken.
-        """
+        """Return the named cluster or, without a name, the current one; None if there is none."""
         screen = self._screen
         if name:
             return screen.session.fleet.cluster(name) or screen.hsmctl_app.sessions.fleet.cluster(name)

@@ -104,9 +104,6 @@ async def confirm_and_apply(
 
     Return True if it was confirmed, or if it has neither steps nor failed checks (`unmet`).
 
-    Once started, a plan with a quorum approval file (a step's input `bundle`) shows who has signed. A change of keys is
-    waited for in a window, unless it is the fix of another plan. Any other runs in the background.
-
     Args:
         make: Makes the plan; it is called again after a fix.
         command: The shell line that makes the same plan.

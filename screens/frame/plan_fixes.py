@@ -39,9 +39,8 @@ def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str
 def fix_command(hint: str, plan: Plan) -> Command | None:
     """Return the command for the hint of a plan's failed check; None if there is none.
 
-    Usually that is the first command in the hint. The hint `DISABLE_INSTEAD`, which advises disabling keys instead of
-    deleting them, has none. So `key disable` is built for the keys that the plan deletes. If the plan has no cluster,
-    its `subject` is the token that holds them.
+    The hint `DISABLE_INSTEAD` names no command. So `key disable` is built for the keys that the plan deletes. If the
+    plan has no cluster, its `subject` is the token that holds them.
     """
     if DISABLE_INSTEAD not in parts_of(hint):
         return next(iter(commands_in(hint)), None)

@@ -154,9 +154,6 @@ def _evaluate_alert(alert: FindingAlert, fleet: FleetState) -> AlertCondition:
 
     Unfinished work means interrupted operations and the leftovers of restore tests. It is added only where no cluster's
     status already reports it.
-
-    The result is unknown if a cluster or its status was not read, or if a finding on one of the alert's topics is
-    unknown.
     """
     findings = [
         (cluster_name(status.cluster), finding) for status in fleet.statuses.values() for finding in status.findings

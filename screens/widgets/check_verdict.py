@@ -117,8 +117,7 @@ def result_words(check: SyncCheck) -> str:
     """Return the result in two or three words.
 
     For a comparison of replicas, `judgement.different` has the keys that differ or were still changing during the
-    check, and `wrong` counts those that really differ. "No differences" requires that all objects were visible
-    (`scope.full`).
+    check, and `wrong` counts those that really differ.
     """
     if check.coverage is not None and check.judgement is None:
         if check.coverage.verdict == SyncVerdict.NO_DIFFERENCE_SEEN:

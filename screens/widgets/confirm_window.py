@@ -62,12 +62,9 @@ if TYPE_CHECKING:
 def deleted_name(plan: Plan, done: Collection[int] = (), target: str = "") -> str:
     """Return the name or id that must be typed to confirm a plan; empty if nothing must be typed.
 
-    If the remaining irreversible steps all delete one thing, and its name can be typed, it is that name. With any other
-    irreversible steps it is the plan's target, such as the cluster's id.
-
-    A plan without such steps can still ask for confirmation by setting `confirmed_by`. If that is the end of the
-    target's id, as for a password change, the target must be typed. If it is the name of a new cluster, nothing must be
-    typed here.
+    A plan without irreversible steps can still ask for confirmation by setting `confirmed_by`. If that is the end of
+    the target's id, as for a password change, the target must be typed. If it is the name of a new cluster, nothing
+    must be typed here.
 
     Args:
         done: The numbers of the steps that are already done.

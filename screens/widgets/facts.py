@@ -57,7 +57,6 @@ def finding_lines(mark: Mark, title: str, says: str, width: int, *, fix: str = "
     """Return a finding as a block, tinted if it is a failure or a warning.
 
     Args:
-        mark: The status symbol before the title; its tone decides the tint.
         title: What is wrong.
         says: Why it matters, or what to do.
         fix: The label of the `f` key, which runs the fix; empty if there is none.
@@ -145,12 +144,7 @@ def error_lines(error: HsmctlError, width: int, runnable: Callable[[str], str]) 
 
 
 def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
-    """Return the lines that show each problem in full, with its next step.
-
-    A problem's sentence is followed by its effect, if a sync check found it, and by an "Also" line for each further
-    problem that follows from it (`consequences`). Last comes the numbered checklist of its repair, if that has several
-    steps (only then is `progress` not empty), or else the one next step.
-    """
+    """Return the lines that show each problem in full, with its next step."""
     lines: list[Spans] = []
     for problem in problems:
         lines += note_lines(sign(problem.mark), problem.says, width)

@@ -154,12 +154,7 @@ class KeyQueue:
         return self.reaction_seconds > 0 and isinstance(event, Key) and event.key in _ENTER
 
     def _widgets_to_wait_for(self, event: Key | Paste) -> Sequence[DOMNode]:
-        """Return the widgets that must have handled a key before the next is delivered, in order.
-
-        These are the focused widget, or else the screen, and its ancestors, to which the key may bubble. A widget that
-        consumes the key, as an input does with a letter, is awaited alone. Nothing is awaited for a table outside a
-        window.
-        """
+        """Return the widgets that must have handled a key before the next is delivered, in order."""
         focused = self._app.focused
         if focused is None:
             return _widget_and_ancestors(self._app.screen)

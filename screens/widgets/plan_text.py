@@ -293,12 +293,7 @@ def plan_lines(plan: Plan, wording: PlanWording, width: int) -> Iterator[Spans]:
 
 
 def _check_mark(check: Precondition) -> Mark:
-    """Return the symbol of a precondition.
-
-    A check that holds but was made only in part gets no tick, and one that holds fully gets the mark of its evidence
-    (`grade`). A failed check is a warning if it was waived, "not checked" if it could not be made, and otherwise a
-    failure.
-    """
+    """Return the symbol of a precondition."""
     if check.is_partial:
         return Mark.UNREADABLE
     if check.holds:

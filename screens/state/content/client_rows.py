@@ -154,12 +154,7 @@ class ClientRow(NamedTuple):
 
     @property
     def configuration(self) -> tuple[Mark, str]:
-        """The mark and a few words for the host's configuration.
-
-        As a rule this is the result of the host's check. A problem on its network path replaces that result if it is
-        worse. Without such a problem, a passed check is replaced by any other problem that `status` reports for the
-        host.
-        """
+        """The mark and a few words for the host's configuration."""
         mark, words = self._check_result
         if mark.tone is Tone.GOOD and self.problem and not self.path_problems:
             return self.problem.mark, self.problem.says
@@ -336,9 +331,6 @@ def clusters_assigned_to(connection: Connection, clusters: Iterable[Cluster], ho
 
 def read_host(connection: Connection, host: str) -> HostReading:
     """Check a host for the clusters that it serves or should serve.
-
-    These are the clusters that its client is configured for, and those whose own section of the settings lists the
-    host. If there is none, and the settings assign the host to exactly one cluster, it is checked for that one.
 
     Raises HsmctlError if the host or AWS did not answer in time.
     """

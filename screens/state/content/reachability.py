@@ -157,12 +157,7 @@ class Reachability:
     def mark(self, pair: PairResult) -> Mark:
         """Return the symbol of a path, from the AWS configuration and any connection tests.
 
-        A probe that was just run and gave a result decides, combined with the configuration: a reachable path is then
-        PROVED. `STATIC_DECIDES` means that the probe gave no result.
-
-        Otherwise a stored test counts. The path is PROVED if that test and the configuration both say reachable and
-        there is no newer probe result; if not, it gets the worse of their two marks. Without any test the configuration
-        decides, and an allowed path is only REPORTED.
+        `STATIC_DECIDES` means that the probe gave no result.
         """
         combined = self.combined_result(pair)
         if combined and combined.agreement is not Agreement.STATIC_DECIDES:  # the probe got as far as the HSM
@@ -183,10 +178,7 @@ class Reachability:
     def verdict(self, zones: Mapping[str, str]) -> tuple[Mark, str, str]:
         """Return the mark, the word and the sentence of the screen's banner. `zones` has the zone of each HSM.
 
-        If even the worst path is open, the sentence covers all clients. Otherwise it is about the worst client and the
-        HSMs to which its paths have the worst mark, and only counts the other clients with problems. The HSMs are named
-        as exactly as possible: one id, all HSMs, all those of one zone, or else a count. An example is "app1 cannot
-        reach the 2 HSMs in eu-central-1a (and 1 more client with problems)".
+        An example is "app1 cannot reach the 2 HSMs in eu-central-1a (and 1 more client with problems)".
         """
         client_paths = self.client_paths
         hsms = self.hsms

@@ -169,9 +169,8 @@ class ClusterProgress:
     def passed(self) -> Mapping[Stage, Mark]:
         """The completed stages, each with a mark for how its result is known, such as proved or reported.
 
-        The cluster's state decides first, and the journal then corrects it. A stage with an unfinished step is not
-        complete. The preparation, the client host and the users cannot be seen at AWS, so they count as reported once
-        the journal has all their steps as done.
+        The preparation, the client host and the users cannot be seen at AWS, so they count as reported once the journal
+        has all their steps as done.
         """
         marks = self._stages_evident_from_cluster()
         for stage, records in self.records.items():
@@ -202,8 +201,7 @@ class ClusterProgress:
         only while the cluster still has the CSR that they were made for.
 
         These sources say nothing about client hosts and users. Those stages count as complete once the cluster has its
-        certificate, or is activated, but are marked as unproven. A restored cluster needs neither certificate nor
-        activation, and its verification and users count as reported.
+        certificate, or is activated, but are marked as unproven.
         """
         cluster = self.cluster
         stored = self.initialization

@@ -112,8 +112,7 @@ class KnownFacts:
         """Return the fleet with the status and the problems of each cluster.
 
         A cluster whose status has not been read gets problems from the other facts, but no entry in `statuses`. A sync
-        check that waits for no more HSMs is marked `is_overtaken` if later facts contradict it. Repairs are tracked
-        too, so that one that has ended can be shown.
+        check that waits for no more HSMs is marked `is_overtaken` if later facts contradict it.
 
         Args:
             running_ids: The ids of the operations that are running, and so must not be reported as interrupted.
@@ -219,8 +218,7 @@ def _was_missed(problem: Problem, check: SyncCheck) -> bool:
     """Return whether the status has just seen a difference that the check does not show.
 
     Only a critical sync finding counts, and only one that was read just now; a problem with `as_of` rests on earlier
-    evidence. A `coverage` result has missed it if it lacks that finding. A comparison has missed it if it is about keys
-    and the comparison found no problem at all.
+    evidence.
     """
     if problem.sync_finding is None or problem.as_of or problem.severity is not StatusSeverity.CRITICAL:
         return False

@@ -92,9 +92,7 @@ async def run_check(
 def _with_result(connection: Connection, check: SyncCheck, result: Report | SyncResult) -> SyncCheck:
     """Return the check with a finished result and the history of earlier checks. Runs on a thread.
 
-    A `Report`, the comparison of the replicas, becomes the check's `judgement`. An `EvidenceResult` becomes its
-    `coverage`, and removes the judgement. Any other result ends a comparison. If the context's other tokens or the
-    cluster's evidence make that result worse than its report, they are shown instead.
+    If the context's other tokens or the cluster's evidence make a result worse than its report, they are shown instead.
 
     Raises HsmctlError if the evidence of those clusters could not be read.
     """

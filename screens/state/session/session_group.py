@@ -77,9 +77,7 @@ def _regions_of(other_contexts: OtherContexts, context: str | None, regions: Seq
 class SessionGroup:
     """The sessions of all contexts and regions that are shown; there is at least one.
 
-    `members` are the sessions, and `closed` the contexts that could not be opened. Three private attributes are caches.
-    `_merged` is the members' snapshots with their merge, and `_problems` is a snapshot with its problems; both are
-    renewed when a snapshot is another object. `_session_of` maps cluster ids to sessions, and is renewed by each merge.
+    `members` are the sessions, and `closed` the contexts that could not be opened.
     """
 
     def __init__(self, members: Sequence[ContextSession], closed: Sequence[UnopenedContext] = ()) -> None:
@@ -174,10 +172,8 @@ class SessionGroup:
     def _merge(self, fleets: Sequence[FleetState]) -> FleetState:
         """Combine the members' snapshots. A cluster that two contexts show is included once, from the first.
 
-        The read times are the oldest of any member. The merged snapshot has no error of its own, because one failed
-        region must not make all look unreadable: each member's error becomes a problem in `unread`. `awaited` counts
-        the members that have not answered yet. Fields that are not merged, such as the account, are those of the first
-        member.
+        The merged snapshot has no error of its own, because one failed region must not make all look unreadable: each
+        member's error becomes a problem in `unread`.
         """
         pairs = [(session, cluster) for session in self.members for cluster in session.fleet.clusters or ()]
         self._session_of = {cluster.cluster_id: session for session, cluster in reversed(pairs)}

@@ -98,16 +98,11 @@ def _typed_table(values: FieldValues) -> dict[str, Any]:
 class TypedSettings:
     """Applies a form's settings temporarily, while its plan is made and shown, until `save` or `drop`.
 
-    Each form has one instance. `run` puts the typed host (`_host`) and cluster table (`_tables`) into the connection's
-    settings, and keeps the earlier settings in `_saved`. It can be called again with other values, and then replaces
-    them.
+    Each form has one instance. `run` can be called again with other values, and then replaces them.
 
     The form calls `save` just before the first step of a confirmed plan, and `drop` whenever the command or its
-    confirmation ends. Both reset `_saved`, so `drop` does nothing after `save`. Thus a cancelled plan leaves no table
-    for a cluster that was never created.
-
-    Args:
-        path: The configuration file.
+    confirmation ends. `drop` does nothing after `save`. Thus a cancelled plan leaves no table for a cluster that was
+    never created.
     """
 
     def __init__(self, connection: Connection, path: Path) -> None:

@@ -81,13 +81,7 @@ def waiting_mark(fleet: FleetState) -> Mark:
 def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
     """Return the symbol of a cluster: that of its worst root problem, or else how well its state is known.
 
-    Without problems, the UI's sync check decides; `.current` is that check without any results that are outdated. The
-    cluster passes if the check has a `coverage`, because whatever such a check finds is listed as a problem. It also
-    passes if the check has no `report`, but another command has stored a passed check since the UI opened
-    (`is_checked`). In all other cases `check_mark` gives the symbol.
-
-    While the cluster's status has not been read, a pending, unchecked or passed symbol is replaced by `waiting_mark`. A
-    cluster is thus not shown as good before its status has been read and its keys checked.
+    A cluster is not shown as good before its status has been read and its keys checked.
     """
     known_problems = fleet.known_problems(cluster)._replace(problems=causes_of(cluster, fleet))
     if known_problems.problems:
@@ -106,13 +100,7 @@ def cluster_mark(cluster: Cluster, fleet: FleetState) -> Mark:
 
 
 def check_mark(check: SyncCheck) -> Mark:
-    """Return the symbol of a sync check.
-
-    A `report` gives its own symbol once all HSMs have answered (`complete`). Before that the check is in progress,
-    unless the report already shows a failure, that is, a mark worse than UNREADABLE. A `coverage` gives the symbol of
-    its verdict. A check without a result is in progress if it is running, UNREADABLE if it has failed, and otherwise
-    not checked.
-    """
+    """Return the symbol of a sync check."""
     if check.report is not None:
         mark = check.report.mark
         if check.complete or rank(mark) < rank(Mark.UNREADABLE):
@@ -170,10 +158,6 @@ def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
     """Return the symbol that a sync check gives to one HSM or token.
-
-    If the check has not read it, the symbol is PENDING while its answer is awaited, and otherwise `NO_FINDING`: the
-    check has nothing against it. If it was read, the symbol is that of its worst key, or a pass if all its keys are
-    fine. If reading it failed, the symbol is UNREADABLE, or PENDING if it cannot be read yet.
 
     Args:
         name: The id of the HSM, or the name of the token.

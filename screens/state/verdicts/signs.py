@@ -40,8 +40,6 @@ def sign_of(subject: Subject, known: KnownProblems, seen: Mark = NO_FINDING) -> 
 def deciding_problem(subject: Subject, known: KnownProblems, seen: Mark) -> Problem | None:
     """Return the problem that determines the subject's sign, or None if the view's own result `seen` does.
 
-    If `seen` is a failure, it always stands. If it is a warning, only a failure overrides it. Any other result (in
-    progress, not checked or passed) is overridden by a problem with a worse mark, which is one of lower `rank`.
     `known.problems` is sorted worst first.
     """
     worst = next(filter(subject, known.problems), None)

@@ -59,9 +59,8 @@ def plan_advice(plan: Plan, context: Context) -> list[str]:
 def _cost_text(plan: Plan, context: Context | None) -> str:
     """Return what the plan means for the bill, also if it names no cost itself.
 
-    The text then counts the HSMs that the steps add or delete. If they cancel out and the first step adds one, the plan
-    is a replacement, during which both are billed. `SET_PRICE`, the advice to configure the hourly price, is appended
-    if HSMs are added and the context has no price.
+    If additions and deletions cancel out and an addition is first, the plan is a replacement, during which both HSMs
+    are billed.
     """
     if plan.cost:
         return plan.cost

@@ -162,16 +162,7 @@ class ClusterScreen(ClusterBaseScreen):
             self.action_describe()
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active.
-
-        A problem whose details belong to this tab or to an HSM's screen is shown in full. If HSMs are affected only by
-        problems of other tabs, such as a missing key, the banner counts those HSMs.
-
-        The verdict on the whole cluster is shown if there is nothing reliable to say about the HSMs: the status has no
-        result for them (`mark` is None), the cluster has none, or AWS could not be read (`unread_because`). Otherwise
-        the banner reads like "3 HSMs active in 2 AZs", unless `banner_verdict` finds a worse problem or an outdated
-        status.
-        """
+        """Return the banner: the worst problem of an HSM or the cluster, or else how many HSMs are active."""
         cluster = self.cluster
         # The first area of a cluster's health is its HSMs; its title is their count in words.
         mark, hsm_count_text = next(area_marks(cluster, self.fleet))

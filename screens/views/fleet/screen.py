@@ -125,15 +125,7 @@ class FleetScreen(OverallScreen):
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
-        """Return the commands for the footer, which suggest the next step for the selected row.
-
-        A token offers its keys, and a context without AWS offers nothing else. Without a selected cluster, the footer
-        offers a new cluster and a refresh, and the details (DESCRIBE) of an error from AWS. If the error is that the
-        lab is stopped, it offers FIX instead, which opens the next step for a problem.
-
-        A cluster offers the most urgent of three actions: finishing its initialization, fixing its problem, or checking
-        it now. MORE lists the other screens.
-        """
+        """Return the commands for the footer, which suggest the next step for the selected row."""
         if self.token:
             return OPEN._replace(label="keys"), NEW, FILTER, MORE
         if not self._sessions.uses_aws:
@@ -231,12 +223,7 @@ class FleetScreen(OverallScreen):
         self._cluster_preview.show(cluster, self.fleet, self.session.connection.clock.now(), room)
 
     def _show_answers(self, fleet: FleetState) -> None:
-        """Fill the banner, both tables and the figures once AWS has answered or failed.
-
-        If an error leaves nothing to list, it takes the place of the list and is not repeated among the problems. A
-        stopped lab is not shown as such an error: it gets its own banner, above the clusters that the previous run
-        saved. Tokens that are CloudHSM clusters are not listed as tokens.
-        """
+        """Fill the banner, both tables and the figures once AWS has answered or failed."""
         from hsmctl.screens.state.verdicts.cluster_verdict import STOPPED
         from hsmctl.screens.views.fleet.panels import FleetPanels
         from hsmctl.screens.views.fleet.table import fleet_columns, fleet_verdict, worst_first
@@ -271,12 +258,7 @@ class FleetScreen(OverallScreen):
         self.clusters.redraw()
 
     def _add_context_to_advice(self, error: HsmctlError, advice: str) -> str:
-        """Add the options of the context in which `error` occurred to the commands in `advice`.
-
-        With a selected cluster or only one session, that is the screen's own context. Otherwise it is that of the
-        session which this error kept from being read (`unread_because`). The advice is returned unchanged if there is
-        no such session.
-        """
+        """Add the options of the context in which `error` occurred to the commands in `advice`."""
         if self.cluster or not self._sessions.many:
             return self.runnable(advice)
         for session in self._sessions.members:
@@ -285,12 +267,7 @@ class FleetScreen(OverallScreen):
         return advice
 
     def describe(self, width: int) -> Description | None:
-        """Return the title and lines of the details window; None if there is nothing to describe.
-
-        An error comes first: that of the selected problem or, if no cluster is selected either, that of reading AWS.
-        Next is a selected problem about one thing, such as an HSM or a key, which `about` names. Otherwise the window
-        has the facts of the cluster.
-        """
+        """Return the title and lines of the details window; None if there is nothing to describe."""
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         problem = self._selected_problem

@@ -60,7 +60,6 @@ class SelectedCluster:
         If the cluster has no status because reading it failed, the clients and backups say so instead of looking empty.
 
         Args:
-            fleet: All that the UI has read about the clusters, including each one's status and problems.
             room: The size available to the cards of its Availability Zones.
         """
         for row in self.rows:

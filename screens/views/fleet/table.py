@@ -104,19 +104,7 @@ def _cluster_columns(sessions: SessionGroup) -> tuple[TableColumn[Cluster], ...]
         return next((problem.brief for problem in problems_of(cluster, sessions.fleet)), "")
 
     def sync_cell(cluster: Cluster) -> Spans:
-        """Return the SYNC cell of a cluster. The first of these cases applies.
-
-        A cluster that is not in service gets a dash.
-
-        If the UI has no check of its own, or that check passed, the worst problem with keys or users is shown, so that
-        a pass does not hide it. One with the mark BAD reads "unresolved", any other has its word from the banner.
-
-        If the UI has no check of its own, but another command stored a passed check while the UI was open
-        (`is_checked`), the cell reads "no differences".
-
-        Otherwise the cell shows the state of the UI's check: its result, or that it is running, has failed or was not
-        made.
-        """
+        """Return the SYNC cell of a cluster. A passed check does not hide a problem with keys or users."""
         if not cluster.state.in_service:
             return (("–", TextRole.MUTED),)
         ui_check = sync_check(cluster)
@@ -171,13 +159,6 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
     """Return the verdict on all clusters: the worst problem, or else how much is known.
 
     `problems` is sorted worst first, and `fleet.awaited` counts the contexts and regions that have not answered.
-
-    "Healthy" requires `fleet.complete`: every cluster's status was read, and its keys were checked while the UI was
-    open. It becomes "outdated" if any status is too old to rely on (`old_statuses`).
-
-    If the fleet is not complete, the verdict is "checking" while a status or a check is awaited (`loading`). After that
-    it gives the time of the oldest stored passed check (`oldest_pass`) if all unchecked clusters have one, and else
-    asks for a check.
     """
     clusters = fleet.clusters
     if clusters is None:
@@ -207,8 +188,7 @@ def _verdict(fleet: FleetState, problems: Sequence[Problem]) -> VerdictText:
 def _problem_summary(problems: Sequence[Problem], total: str) -> str:
     """Summarize the problems in a sentence, such as "2 problems in 1 of 3 clusters".
 
-    Regions that could not be read come first, and are not counted as problems. They are named by their `location`,
-    which is empty if only one context and region is shown; the sentence then warns that the list may be outdated.
+    A region's `location` is empty if only one context and region is shown.
 
     Args:
         total: The number of clusters in words, such as "3 clusters".
@@ -260,11 +240,7 @@ def _origin_columns(sessions: SessionGroup) -> Sequence[TableColumn[Cluster]]:
 def topic_column(sessions: SessionGroup, head: str, topic: StatusTopic, width: int) -> TableColumn[Cluster]:
     """Return a column for one topic of `hsmctl status`, with the symbol and short text of its worst finding.
 
-    A finding can also be a pass. The cell is a dash if there is none, or the cluster does not use the feature
-    (`NOT_USED`). The text has the symbol's colour only for a real problem, and not for a pass or an unknown result.
-
     Args:
-        head: The column's heading.
         width: Its width in characters, of which the symbol and a space take two.
     """
 

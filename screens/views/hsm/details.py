@@ -39,8 +39,7 @@ def hsm_findings(
 ) -> Iterator[Spans]:
     """Yield an HSM's problems. Only the first offers the `f` key, which runs its fix.
 
-    If the first has a repair that replaces an HSM (only such a repair has a `title`), its checklist is shown. Any other
-    problem is followed by its effect, if a sync check found it, or else by its next step.
+    If the first has a repair that replaces an HSM (only such a repair has a `title`), its checklist is shown.
 
     Args:
         runnable: Adds the context's options to the commands in a text, so that they work in a shell.

@@ -338,12 +338,7 @@ class HsmScreen(ClusterBaseScreen):
         return lines
 
     def _show_plots(self) -> None:
-        """Plot this HSM's keys and sessions, or show why a metric could not be read.
-
-        If another HSM has more keys, the highest such count is shown beside this HSM's. A plot hides itself
-        (`is_silent`) while its values are too few or too constant, and the screen's CSS classes say how many plots
-        remain.
-        """
+        """Plot this HSM's keys and sessions, or show why a metric could not be read."""
         history = self._history
         most_keys = max((peer.keys for peer in self._figures if peer.keys and peer.hsm_id != self._hsm_id), default=0)
         for name, plot in self._plots.items():

@@ -58,10 +58,7 @@ def key_lines(
 ) -> list[Spans]:
     """Return the detail pane's lines for a key or key pair.
 
-    Problems come first: a difference between the HSMs, then the violations, then the accepted ones. Pressing `f` runs
-    only one fix, so only the first problem shows a fix's title. A violation for which the UI has no fix shows its
-    advice as text. The key's facts follow, then the result of the sync check if it found no difference (`sync.says`,
-    with `sync.source` for how that is known), and last one digest, preferably that of the public key.
+    Pressing `f` runs only one fix, so only the first problem shows a fix's title.
 
     Args:
         runnable: Adds the context's options to the commands in a text, so that they work in a shell.

@@ -227,9 +227,8 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
 def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> str:
     """Return a note that explains why CloudWatch's key count differs from a listing; empty if they agree.
 
-    CloudWatch counts the keys of all users and lags behind, whereas a listing has only the keys that its users see. The
-    listings are those of the Keys tab and of the last sync check. There is no note if the count is unknown, or if the
-    first meter shows asymmetric keys instead of all keys.
+    CloudWatch counts the keys of all users and lags behind, whereas a listing has only the keys that its users see.
+    There is no note if the count is unknown, or if the first meter shows asymmetric keys instead of all keys.
 
     Args:
         listed_in_keys: The number of keys that the Keys tab has listed, if it was opened.

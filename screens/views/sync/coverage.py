@@ -111,9 +111,6 @@ def finding_row(finding: SyncFinding) -> Compared:
 def compared_rows(report: CoverageReport, *, unfolded: bool) -> Iterator[Compared]:
     """Yield a row for each finding, then one for each kind of item, such as keys or users.
 
-    `report.compared` sums up by kind what the findings leave: the items that agree, and those that were not seen. A
-    kind that was checked gets a tick (REPORTED), and any other is marked UNPROVEN.
-
     `unfolded` replaces the row of the checked keys with one row for each key that no problem names.
     """
     yield from map(finding_row, report.findings)
@@ -220,9 +217,6 @@ def hsm_lines(
     report: CoverageReport, hsms: Sequence[HsmCounts], known_problems: KnownProblems, room: Size
 ) -> Iterator[Spans]:
     """Yield a heading and a line for each HSM: its symbol, zone, CloudWatch's counts and a plot of the last hour.
-
-    A count below the highest of all HSMs takes the colour of the symbol. If not all HSMs fit into `room`, the worst
-    ones are shown, and a last line counts the others with the symbol of the worst among them.
 
     Args:
         known_problems: The problems of the cluster's status. An HSM's symbol is that of its worst problem, or that of

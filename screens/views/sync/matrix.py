@@ -53,11 +53,7 @@ def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -
     """Return a line for each replica with its key count, a chart of earlier checks, and its problem.
 
     The chart has one character for each check: `▁` for no wrong key, a higher bar for more, and a blank if the replica
-    was not checked. If there is no earlier check, or the lines do not fit, each replica gets a tile without a chart
-    instead.
-
-    A replica's symbol is the worse of its result in this check and its worst problem in `known_problems`, the problems
-    that the UI already knows. Its name takes the symbol's colour if that is a problem or still pending.
+    was not checked.
     """
     chart_by_replica = {}
     if len(check.past) > 1:
@@ -286,9 +282,6 @@ def _replica_column(
     members: Sequence[tuple[int, Replica]], indexes: Sequence[int | None], zone: str, pitch: int
 ) -> TableColumn[Line]:
     """Return the column for the replicas of one zone.
-
-    The narrower the `pitch`, the less its heading says: numbers and names, only numbers, or numbers written downwards.
-    If the table is saved to a file, each replica gets its state as a word, or "asked" if it has not answered.
 
     Args:
         members: The zone's replicas, each with its position in the check, from 0.
