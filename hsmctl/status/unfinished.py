@@ -28,6 +28,8 @@ class UnfinishedWorkFinder(Service):
 
     last_running: tuple[Operation, ...] = ()
     """The operations that a process was running when the interrupted ones were last looked for."""
+    last_finished_ids: frozenset[str] = frozenset()
+    """The operations that had no step left then."""
 
     def interrupted(self, operations: Sequence[Operation] | None = None) -> list[Operation]:
         """Return the open operations, of all accounts, that no process is running, and update `last_running`.
@@ -39,6 +41,7 @@ class UnfinishedWorkFinder(Service):
             operations = self.connection.operations.current()
         open_operations = examine_open_operations(self.connection.operations, operations)
         self.last_running = tuple(open_operations.running)
+        self.last_finished_ids = frozenset(operation.operation_id for operation in operations if not operation.left)
         return open_operations.interrupted
 
     def read(self, seconds: float) -> tuple[UnfinishedWork, ...]:

@@ -21,6 +21,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.screens.frame import table_commands
+from hsmctl.screens.frame.ageing import TickAgeing
 from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.command_prompt import CommandPrompt
 from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
@@ -85,6 +86,7 @@ class BaseScreen(DataScreen):
         self._bars = ScreenBars(self, self.menu)
         self._row_filter = RowFilter(self)
         self._reloader = Reloader(self, session)
+        self._ageing = TickAgeing(self)
         self._zoom = Zoom(self)
         self._set_up = False
 
@@ -143,9 +145,10 @@ class BaseScreen(DataScreen):
         self.navigation.go_if_postponed()
 
     def update_header(self) -> None:
-        """Update the header, the key line and the count of rows."""
+        """Update the header, the key line, the count of rows, and the ticks that have aged."""
         if self.on_top:
             self._bars.update()
+            self._ageing.update()
             self._row_filter.count_rows()
 
     @property

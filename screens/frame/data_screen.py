@@ -11,7 +11,7 @@ The *verdict* is the banner above the table, and the *key line* is the footer th
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, cast
 
@@ -27,11 +27,11 @@ from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand
 from hsmctl.screens.state.commands.command_list import COMMON, FILTER, HELP, LINE, NOUNS, OPEN
 from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
-from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
+from hsmctl.screens.state.session.context_session import TICK_LIFETIME, ContextSession, ShownToken
 from hsmctl.screens.state.words.shell_commands import for_shell
 from hsmctl.screens.widgets.banner import Banner
 from hsmctl.screens.widgets.clipboard import copy_text
-from hsmctl.screens.widgets.glyph import ROLES, Spans
+from hsmctl.screens.widgets.glyph import ROLES, Spans, without_ticks
 from hsmctl.screens.widgets.panel import Panel, Split
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import SCREEN_CSS
@@ -92,6 +92,10 @@ class DataScreen(Screen[None]):
     """The commands in the key line; the menu of actions is added."""
     reload_seconds: ClassVar[float] = 300.0
     """Time between two calls of `reload`, unless the refresh interval is longer."""
+    reload_logs_in: ClassVar[bool] = False
+    """Whether `reload` logs in to an HSM or token."""
+    shows_history: ClassVar[bool] = False
+    """Whether its ticks say what has happened, so that they never age."""
     has_verdict: ClassVar[bool] = False
     """Whether the screen draws a verdict in its banner."""
     split: ClassVar[str] = "-fitted"
@@ -132,6 +136,15 @@ class DataScreen(Screen[None]):
     def data_time(self) -> datetime | None:
         """Return when the data was read."""
         return self.session.fleet.read_at
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the reading of `data_time` is too old for a tick."""
+        read_at = self.data_time
+        if read_at is None or self.shows_history:
+            return False
+        lifetime = max(TICK_LIFETIME, timedelta(seconds=2 * self.reload_seconds))
+        return self.session.connection.clock.now() - read_at > lifetime
 
     @property
     def cluster(self) -> Cluster | None:
@@ -220,12 +233,7 @@ class DataScreen(Screen[None]):
 
     @property
     def known_problems(self) -> KnownProblems:
-        """The problems from which this screen's status symbols are derived, and whether they are outdated.
-
-        They are those of the screen's cluster. A screen that spans clusters gets those of all clusters of its session,
-        whose ids are the keys of `fleet.problems`. They then count as outdated if any cluster's status is too old to
-        show it as healthy (`old_statuses`).
-        """
+        """The problems from which this screen's status symbols are derived, and whether they are outdated."""
         if not self.spans_clusters:
             return self.fleet.known_problems(self.cluster)
         problems = self.hsmctl_app.sessions.problems
@@ -245,7 +253,8 @@ class DataScreen(Screen[None]):
         from hsmctl.screens.state.verdicts.cluster_verdict import verdict_of
         from hsmctl.screens.state.verdicts.signs import tab_subject
 
-        return verdict_of(tab_subject(self.noun), self.known_problems, seen)
+        known = self.known_problems
+        return verdict_of(tab_subject(self.noun), known._replace(is_old=known.is_old or self.is_outdated), seen)
 
     @property
     def read_errors(self) -> Sequence[HsmctlError]:
@@ -370,7 +379,10 @@ class DataScreen(Screen[None]):
         from hsmctl.screens.widgets.result_window import ResultWindow
 
         if description := self.describe(min(_WINDOW_WIDTH, self.size.width - 8)):
-            self.app.push_screen(ResultWindow(*description, subject=self.selected_id))
+            title, lines = description
+            if self.is_outdated:
+                lines = [without_ticks(line) for line in lines]
+            self.app.push_screen(ResultWindow(title, lines, subject=self.selected_id))
 
     def action_open(self) -> None:
         """Open the selected item; by default show its details."""

@@ -1,8 +1,6 @@
-"""Reads the data that only one screen needs, such as a list of users, in the background.
+"""The dated reading behind a screen's list, such as the users, and the banner that judges it.
 
-Data that all screens share comes from the session instead. `OwnData` keeps the last result until the next one arrives,
-and draws the screen's banner: the progress, the error, or the screen's verdict on the result. `BaseScreen` uses it
-through its attribute `own`.
+The screen reads it in the background, or takes it from a check or the status. The newest reading replaces the last.
 """
 
 from __future__ import annotations
@@ -36,12 +34,7 @@ _PROGRESS_INTERVAL = 0.5
 
 
 def missing_host_fix(screen: DataScreen) -> Fix:
-    """Return the step that adds a client host, if the screen could not read its data and its cluster has no host.
-
-    A client host runs cloudhsm-cli for hsmctl. The result is `NO_FIX`, which is false, if the screen shows a PKCS#11
-    token, or if no host can be added because the settings are read-only or not those of a named AWS context
-    (`takes_new_hosts`).
-    """
+    """Return the step that adds a client host, if the screen could not read its data and its cluster has no host."""
     cluster = screen.cluster
     if cluster is None or screen.token or not screen.read_errors:
         return NO_FIX
@@ -84,6 +77,7 @@ class OwnData(Generic[Data]):
         self._show = show
         self._judge = judge
         self._empty = empty
+        self._answered_at: datetime | None = None
         self.value: Data | None = None
         self.at: datetime | None = None
         self.error: HsmctlError | None = None
@@ -102,29 +96,40 @@ class OwnData(Generic[Data]):
         self._screen.table.set_empty_text(())
         self._screen.table.clear()
 
+    def take(self, data: Data, at: datetime) -> None:
+        """Show what a check or the status has read at that time, if the screen's last attempt was earlier."""
+        if self._answered_at and at > self._answered_at:
+            self._keep(data, at)
+            self._redraw()
+
     async def _read(self) -> None:
-        screen = self._screen
+        clock = self._screen.session.connection.clock
         try:
             data = await self._ask_with_progress()
         except HsmctlError as error:
             self.error = error
-            screen.table.set_empty_text(self._error_lines(error))
+            self._answered_at = clock.now()
+            self._screen.table.set_empty_text(self._error_lines(error))
         else:
-            self.value = data
-            self.at = screen.session.connection.clock.now()
-            self.error = None
-            screen.table.set_empty_text(self._empty)
-            self._show(data)
+            self._keep(data, clock.now())
+        self._redraw()
+
+    def _keep(self, data: Data, at: datetime) -> None:
+        self.value = data
+        self.at = at
+        self.error = None
+        self._answered_at = at
+        self._screen.table.set_empty_text(self._empty)
+        self._show(data)
+
+    def _redraw(self) -> None:
+        screen = self._screen
         screen.verdict.update()
         screen.detail.update()
         screen.update_header()
 
     def _error_lines(self, error: HsmctlError) -> list[Spans]:
-        """Return the text that an empty table shows for an error.
-
-        If the screen's key `f` adds the missing client host (`selected_fix`), the text offers that key instead of the
-        error's own hint.
-        """
+        """Return the text that an empty table shows for an error."""
         screen = self._screen
         width = screen.table.size.width
         if (fix := missing_host_fix(screen)) and fix == screen.selected_fix:

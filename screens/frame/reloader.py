@@ -1,13 +1,8 @@
 """Decides when a screen redraws from the shared data, and when it reads its own data again.
 
-The shared data is the session's snapshot of all clusters, `screen.fleet`, which is replaced whenever something arrives.
-A screen's own data, such as a list of keys, is read by its `reload`. Each `BaseScreen` has a `Reloader`, and calls
-`catch_up` every second and whenever the session publishes data.
-
-The own data is read again when the session's `epoch`, a counter that rises after every change, has risen. If the screen
-`reloads_by_itself`, it is also read when its interval has passed, or when a new *alarm* concerns it: a problem that is
-a failure or a finding of a sync check. A screen turns that flag off if reading unasked would do harm, for example after
-a refused login.
+A screen reads again after a change that was made here, at its interval, and when a new *alarm* concerns it: a failure
+or a finding of a sync check. It also follows *news*: an operation has finished elsewhere, or its problems are others.
+News causes no login until the operator opens the screen.
 """
 
 from __future__ import annotations
@@ -21,6 +16,9 @@ from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.session.context_session import ContextSession
 
+_NEWS_SECONDS = 60.0
+"""The interval of a screen that has news, which keeps a busy team from causing a read at every refresh."""
+
 
 class Reloader:
     """Keeps one screen up to date while it is visible."""
@@ -31,9 +29,11 @@ class Reloader:
         self._epoch = session.epoch
         self._loaded_at = session.connection.clock.now()
         self._fleet_shown: FleetState | None = None
-        self._problems_at_load: set[Hashable] = set()
+        self._problems_at_load: dict[Hashable, str] = {}
         self._alarms_at_load: set[Hashable] = set()
+        self._operations_at_load: frozenset[str] | None = None
         self._has_new_alarm = False
+        self._has_news = False
         self._was_denied = False
 
     def begin(self) -> None:
@@ -42,7 +42,7 @@ class Reloader:
         self.catch_up()
 
     def come_back(self) -> None:
-        """Reload a screen that is shown again, if its problems have changed or its last read failed.
+        """Reload a screen that is shown again, if something has changed or its last read failed.
 
         Changed problems mean that the rows are outdated, so they are dropped (`forget`) before the read. A read that
         failed on a refused PIN or a blocked login is not repeated, because wrong logins lock the user.
@@ -53,7 +53,9 @@ class Reloader:
             self._note_load()
             screen.forget()
             screen.reload()
-        elif errors and not any(isinstance(error, PinRefused | LoginBlocked) for error in errors):
+        elif (errors and not any(isinstance(error, PinRefused | LoginBlocked) for error in errors)) or (
+            not (errors or screen.reload_may_ask) and screen.reloads_by_itself and self._has_new_operation()
+        ):
             self._note_load()
             screen.reload()
 
@@ -69,6 +71,9 @@ class Reloader:
             self._fleet_shown = screen.fleet
             screen.update_data(screen.fleet)
             self._has_new_alarm = screen.reloads_by_itself and not self._serious_problem_ids() <= self._alarms_at_load
+            if self._operations_at_load is None:
+                self._operations_at_load = screen.fleet.finished_elsewhere
+            self._has_news = self._has_new_operation() or self._has_other_problems()
         self._notice_denial()
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch
@@ -87,7 +92,16 @@ class Reloader:
         self._loaded_at = session.connection.clock.now()
         self._problems_at_load = self._problems()
         self._alarms_at_load = self._serious_problem_ids()
+        self._operations_at_load = self._screen.fleet.finished_elsewhere
         self._has_new_alarm = False
+        self._has_news = False
+
+    def _has_new_operation(self) -> bool:
+        finished_ids = self._screen.fleet.finished_elsewhere or frozenset()
+        return self._operations_at_load is not None and not finished_ids <= self._operations_at_load
+
+    def _has_other_problems(self) -> bool:
+        return self._problems().keys() != self._problems_at_load.keys()
 
     def _notice_denial(self) -> None:
         """Refresh the shared data when this screen's access is denied or restored.
@@ -107,24 +121,22 @@ class Reloader:
         problems = self._screen.subject_problems()
         return {problem.identity for problem in problems if problem.sync_finding or problem.mark is Mark.BAD}
 
-    def _problems(self) -> set[Hashable]:
-        """Return the problems whose details are on this screen. A changed message counts as a new problem."""
+    def _problems(self) -> dict[Hashable, str]:
+        """Return the message of each problem whose details are on this screen."""
         screen = self._screen
         return {
-            (problem.identity, problem.says)
+            problem.identity: problem.says
             for problem in screen.cluster_problems()
             if screen_of_problem(problem) == screen.noun
         }
 
     def _is_due(self, now: datetime) -> bool:
-        """Return whether the screen's interval has passed since its last read.
-
-        That is the screen's `reload_seconds`, which `session.interval` shortens against the local emulation, but at
-        least the app's refresh interval.
-        """
+        """Return whether the screen's interval has passed since its last read."""
         screen = self._screen
         refresh_interval = timedelta(seconds=screen.hsmctl_app.every)
         if not refresh_interval:  # paused
             return False
         interval = max(refresh_interval, screen.session.interval(screen.reload_seconds))
+        if self._has_news and not screen.reload_logs_in:
+            interval = min(interval, screen.session.interval(_NEWS_SECONDS))
         return now - self._loaded_at >= interval and screen.reloads_by_itself

@@ -26,11 +26,13 @@ from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
 from hsmctl.screens.state.background.background_commands import BackgroundCommands
+from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.last_known import keep_last_known
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.session.other_contexts import OtherContexts
 from hsmctl.screens.state.session.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
+from hsmctl.screens.state.settings.followed_settings import read_saved_context
 from hsmctl.screens.state.settings.preferences import Preferences, PreferencesFile, usable_interval
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.shell_commands import for_shell
@@ -161,6 +163,10 @@ class SessionApp(BaseApp[None]):
     def refresh_automatically(self) -> None:
         """Do the automatic refresh: read the data, and start the full checks that are due."""
         self.look()
+        self._start_worker(self._check_what_is_due, "check")
+
+    async def _check_what_is_due(self) -> None:
+        await asyncio.gather(*map(self._follow_settings, self.sessions.members))
         self._start_due_checks()
 
     def _start_due_checks(self) -> None:
@@ -237,7 +243,7 @@ class SessionApp(BaseApp[None]):
     def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> Worker[None]:
         """Read all that `status --all` reads of a cluster, in the background; return the worker of the checks."""
         session = self.sessions.of(cluster) or self.session
-        checking = self._start_worker(partial(session.check_everything, cluster, options), "check")
+        checking = self._start_worker(partial(self._check_with_saved_settings, session, cluster, options), "check")
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
 
@@ -335,8 +341,22 @@ class SessionApp(BaseApp[None]):
     async def _refresh_sessions(self, *, afresh: bool) -> None:
         await asyncio.gather(*(self._refresh_session(session, afresh=afresh) for session in self.sessions.members))
 
+    async def _follow_settings(self, session: ContextSession) -> None:
+        """An open form or plan, and a running change, keep the settings that they began with."""
+        if self.other_contexts and not session.lab:
+            saved = await call(partial(read_saved_context, self.config_file, session.connection.context.name))
+            if not (any(screen.is_modal for screen in self.screen_stack) or session.fleet.unread_runs):
+                session.follow_settings(saved)
+
+    async def _check_with_saved_settings(
+        self, session: ContextSession, cluster: Cluster, options: CheckOptions | None
+    ) -> None:
+        await self._follow_settings(session)
+        await session.check_everything(cluster, options)
+
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
         is_first_read = session.fleet.clusters is None
+        await self._follow_settings(session)
         await session.look()
         if session not in self.sessions.members:  # its context was left meanwhile
             return

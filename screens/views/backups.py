@@ -19,6 +19,7 @@ from textual.geometry import Size
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant, join_first_names
 from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
@@ -117,10 +118,7 @@ class BackupsScreen(ClusterBaseScreen):
         return tuple(command for command in commands if not self.why_unfit(command))
 
     def why_unfit(self, command: UiCommand) -> str:
-        """Return why a command does not apply to the selected backup, or an empty string if it does.
-
-        Undeleting needs a backup that is pending deletion. Every other form needs a READY one.
-        """
+        """Return why a command does not apply to the selected backup, or an empty string if it does."""
         backup = self.backups.current
         if backup is None or command not in FORMS:
             return ""
@@ -157,12 +155,20 @@ class BackupsScreen(ClusterBaseScreen):
         """Read the cluster's restore tests from the journal, then return its backups from AWS."""
         drills = await call(lambda: past_drills(self.session.connection.journal.summary().records))
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
-        return await self.session.backups(self.cluster)
+        backups = await self.session.backups(self.cluster)
+        self._read_copies()
+        return backups
+
+    def show(self) -> None:
+        """Take the backups from a newer status."""
+        facts = self.fleet.facts(self.cluster)
+        if facts and isinstance(facts.backups, Ok) and facts.backups.value is not self.own.value:
+            self.own.take(facts.backups.value, facts.at)
 
     def _show_backups(self, backups: Sequence[Backup]) -> None:
         self.backups.show(backups)
+        self.backups.point_out_new_rows()
         self._calendar.show(list(_calendar_lines(backups, self.session.connection.clock.now().date())))
-        self._read_copies()
 
     @work(group="copies", exclusive=True)
     async def _read_copies(self) -> None:
@@ -197,11 +203,7 @@ class BackupsScreen(ClusterBaseScreen):
         return [*self._backup_verdict_lines(width), status_line((self._copy_status(), self._drill_status()))]
 
     def _copy_status(self) -> tuple[Mark, str]:
-        """Return a mark and a phrase for the newest READY copy in another region.
-
-        A copy that is older than `OLDEST_COPY` is a warning. So is having none, unless a region that could not be read
-        may have one.
-        """
+        """Return a mark and a phrase for the newest READY copy in another region."""
         if self._copies is None:
             return Mark.PENDING, "Looking for copies"
         own_copies = (copy for copy in self._copies.copies if copy.source_cluster == self.cluster.cluster_id)
@@ -243,13 +245,7 @@ class BackupsScreen(ClusterBaseScreen):
         return [drill for drill in self._drills if drill.backup_id in backup_ids]
 
     def _backup_verdict_lines(self, width: int) -> list[Spans]:
-        """Return the banner with the status check's result for the backups, and the retention.
-
-        This screen does not judge the age of backups itself. `hsmctl status` does, and `self.fleet` has its result. If
-        it has found a problem with the backups (`self.problem`), that is shown. Otherwise its finding is shown as
-        "current", which `banner_verdict` replaces if the status is outdated. A status without any finding about backups
-        means that none is due. Without a status, the read is still running.
-        """
+        """Return the banner with the status check's result for the backups, and the retention."""
         status = self.fleet.statuses.get(self.cluster.cluster_id)
         finding = None
         if status:

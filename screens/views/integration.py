@@ -92,6 +92,7 @@ COLUMNS: tuple[TableColumn[CheckedIntegration], ...] = (
 class IntegrationScreen(BaseScreen):
     """The integrations on the client hosts of the context."""
 
+    reload_logs_in = True
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, *_FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (APPLY, FIX, COPY, REFRESH, FILTER)

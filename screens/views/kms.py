@@ -270,17 +270,24 @@ class KmsScreen(BaseScreen):
         self._show_rows(self.own.value)
         return await call(lambda: connection.use(KmsKeyReader).list(self._stores, imported=True))
 
+    def show(self) -> None:
+        """Read the keys again if a newer status has other key stores."""
+        facts = self.fleet.facts(next(iter(self.fleet.clusters or ()), None))
+        if not (facts and isinstance(facts.stores, Ok) and self.own.at and facts.at > self.own.at):
+            return
+        if facts.stores.value != self._stores and not self.busy:
+            self._stores = facts.stores.value
+            self._show_rows(self.own.value)
+            self.reload()
+
     def _show_rows(self, keys: KmsKeyList | None) -> None:
         entries = keys.entries if keys else ()
         self.lines.show(list(kms_lines(self._stores, entries)))
+        if keys:
+            self.lines.point_out_new_rows()
 
     def _verdict(self, keys: KmsKeyList, width: int) -> Iterator[Spans]:
-        """Yield the banner: the numbers of stores, keys and problems, and what could not be read.
-
-        `keys.unknown` has a sentence for each thing that could not be read. Without a problem, any of them makes the
-        result "incomplete". If all is well, `banner_verdict` still replaces the good result with a worse problem that
-        the status knows for this screen.
-        """
+        """Yield the banner: the numbers of stores, keys and problems, and what could not be read."""
         problem_marks = [line.mark for line in self.lines.rows.items if line.mark in (Mark.BAD, Mark.ATTENTION)]
         counts = f"{pluralize(len(self._stores), 'key store')}, {pluralize(len(keys.entries), 'KMS key')}"
         if problem_marks:

@@ -122,6 +122,7 @@ class Record:
 class LogScreen(BaseScreen):
     """The list of journal records."""
 
+    shows_history = True
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, DESCRIBE, OPERATION, FILTER)
     has_verdict = True

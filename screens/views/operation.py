@@ -330,6 +330,7 @@ class OperationScreen(BaseScreen):
     """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
+    shows_history = True
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (DESCRIBE._replace(label="show, copy, save"), FILTER)
     has_verdict = True

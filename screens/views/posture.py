@@ -75,6 +75,7 @@ COLUMNS: tuple[TableColumn[PostureResult], ...] = (
 class PostureScreen(ClusterBaseScreen):
     """The posture check of one cluster and its account."""
 
+    reload_logs_in = True
     reload_seconds = 900.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
     split = "-beside"

@@ -75,6 +75,7 @@ class TokensScreen(OverallScreen):
         RESET_LOGIN,
     )
     has_verdict = True
+    reload_logs_in = True
 
     def __init__(self, sessions: SessionGroup) -> None:
         self._reader = TokenReader()

@@ -6,7 +6,7 @@ The data comes from `cloudhsm-cli` on a client host.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 from itertools import groupby, islice
@@ -27,7 +27,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.host.rules.quorum import TOKEN_LIFE, ApprovalBundle, QuorumToken, approvers_level, largest_quorum_value
 from hsmctl.host.rules.reported import connected_hsms
-from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, UserDefect
+from hsmctl.host.rules.user import APPLIANCE, FULL, HsmUser, Role, UserDefect
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
@@ -37,6 +37,7 @@ from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_
 from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, FIX
 from hsmctl.screens.state.commands.shared_forms import APPROVE, FAILED_LOGINS, RESET_LOGIN
 from hsmctl.screens.state.content.events import event_mark, event_title
+from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.signs import (
     sign_of,
@@ -249,7 +250,7 @@ class UserScreen(ClusterBaseScreen):
             self,
             "the users with cloudhsm-cli",
             self._read_users_and_quorum,
-            show=self._read_activity_if_shown,
+            show=lambda listing: self._show_users(listing.users),
             judge=self._verdict,
         )
         super().__init__(session, cluster, self.users)
@@ -269,13 +270,7 @@ class UserScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the next step that the key `f` opens.
-
-        If the users could not be read because the cluster has no client host, the step adds one. Otherwise it is the
-        step of the stored problem that names the selected user; reading the users stores a problem for their defects.
-        With no user or a healthy one selected, the base class gives the step for the worst problem with users. A user
-        with defects but no stored problem gets the command that repairs its first defect.
-        """
+        """Return the next step that the key `f` opens."""
         user = self.users.current
         if host_fix := missing_host_fix(self):
             return host_fix
@@ -299,8 +294,15 @@ class UserScreen(ClusterBaseScreen):
         yield Panel("Logins and changes of users, last 24 h (UTC)", self._activity, note="audit log", id="activity")
 
     def show(self) -> None:
-        """Redraw the table, because a user's symbol depends on the known problems."""
+        """Take the users from a newer check, and redraw their symbols, which depend on the known problems."""
+        check = self.check.current
+        if self.own.value and (listing := _as_checked(self.own.value, check)):
+            self.own.take(listing, listing.at)
         self.users.redraw()
+
+    def _show_users(self, users: Users) -> None:
+        self.users.show(sorted(users.users, key=lambda user: (user.healthy, user.role, user.name)))
+        self.users.point_out_new_rows()
 
     def _problem_of(self, user: HsmUser) -> Problem | None:
         return next(filter(user_subject(user.name), self.known_problems.problems), None)
@@ -369,8 +371,10 @@ class UserScreen(ClusterBaseScreen):
             self._quorum.update()
         users, _ = await call(lambda: connection.use(UserAccounts).check(cluster))
         await self.session.read_stored(cluster)
-        self.users.show(sorted(users.users, key=lambda user: (user.healthy, user.role, user.name)))
+        self._show_users(users)
         quorum = await call(lambda: connection.use(Quorums).state(cluster, users.host))
+        if self.has_class("-tall"):  # a lower screen hides that panel
+            self._read_activity()
         return UserListing(users=users, quorum=quorum, at=connection.clock.now(), epoch=epoch)
 
     def _verdict(self, listing: UserListing, width: int) -> list[Spans]:
@@ -381,11 +385,6 @@ class UserScreen(ClusterBaseScreen):
         if listing.epoch != self.session.epoch:
             return verdict_lines(Mark.PENDING, "reading", "Reading the users again after a change", width)
         return _banner_lines(listing.users, self.banner_verdict(_users_verdict(listing.users)), width)
-
-    def _read_activity_if_shown(self, _: UserListing) -> None:
-        """Read the audit log only if the screen has the CSS class `-tall`; a lower one hides that panel."""
-        if self.has_class("-tall"):
-            self._read_activity()
 
     @work(group="activity", exclusive=True)
     async def _read_activity(self) -> None:
@@ -427,12 +426,28 @@ class UserScreen(ClusterBaseScreen):
             yield from quorum_lines(listing.quorum)
 
 
-def _users_verdict(users: Users) -> tuple[Mark, str, str]:
-    """Return the banner's symbol, its word and its sentence for a listing.
+def _as_checked(listing: UserListing, check: SyncCheck) -> UserListing | None:
+    """Return the listing with the users and the quorum that a sync check has read; None if it has not."""
+    evidence = check.coverage.evidence if check.coverage else None
+    if not (evidence and evidence.users and evidence.values is not None and check.began):
+        return None
+    active = len(evidence.active)
+    users = Users(
+        cluster_id=evidence.cluster_id,
+        host=evidence.host,
+        active=active,
+        connected=evidence.connected or 0,
+        users=evidence.users,
+        degraded=evidence.members - active,
+    )
+    admins = tuple(user for user in evidence.users if user.role == Role.ADMIN)
+    tokens = None if listing.quorum.tokens is None else evidence.tokens
+    quorum = replace(listing.quorum, values=evidence.values, tokens=tokens, admins=admins)
+    return replace(listing, users=users, quorum=quorum, at=check.began)
 
-    Users with defects make it "failed", or "unknown" if their state was merely not reported. If all users are healthy,
-    it is "incomplete" when the client host did not reach every HSM (PARTIAL), and otherwise "passed".
-    """
+
+def _users_verdict(users: Users) -> tuple[Mark, str, str]:
+    """Return the banner's symbol, its word and its sentence for a listing."""
     mark = users.mark
     if unhealthy_users := [user for user in users.users if not user.healthy]:
         word = "failed" if mark is Mark.BAD else "unknown"

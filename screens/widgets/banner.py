@@ -14,6 +14,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, chip
+from hsmctl.screens.widgets.span_painter import OUTDATED
 
 _TINTS = {
     **dict.fromkeys((TextRole.GOOD, TextRole.GOOD_CHIP), "-good"),
@@ -30,9 +31,14 @@ class Banner(Detail):
         lines = super()._visible(size)
         first_role = next((role for line in lines for text, role in line if text.strip()), TextRole.PLAIN)
         tint = _TINTS.get(first_role, "")
-        if " ".join(self.classes) != tint:
-            self.call_later(self.set_classes, tint)  # not while it is being drawn
+        if tint == "-good" and self.has_class(OUTDATED):
+            tint = ""
+        if " ".join(self.classes - {OUTDATED}) != tint:
+            self.call_later(self._set_tint, tint)  # not while it is being drawn
         return lines
+
+    def _set_tint(self, tint: str) -> None:
+        self.set_classes([*tint.split(), *(self.classes & {OUTDATED})])
 
 
 def verdict_lines(

@@ -21,7 +21,8 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.time_limit import timed_out
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.screens.state.content.key_rows import CliListing, key_rows, list_keys
+from hsmctl.screens.state.content.key_rows import key_rows, list_keys
+from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.views.key.details import key_lines
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
@@ -220,7 +221,7 @@ def test_a_real_cluster_has_a_key_everywhere_only_by_a_check_that_saw_every_hsm(
     report = CoverageReport(evidence=evidence, findings=(), verdict=SyncVerdict.UNKNOWN, scope="", full_scope=False)
     check = SyncCheck(coverage=report if connected else None)
     listing = list_keys(connection, three_hsms(), check)
-    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 2)
+    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 2, NOW)
     (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert (listing.replica.name, row.status) == ("own", status)
     words = " ".join(text for line in key_lines(row, 50, str, checked="", no_report="") for text, _ in line).split()
@@ -248,7 +249,7 @@ def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_befo
     check = SyncCheck(coverage=report, at=NOW) if listed_before else SyncCheck()
     connection = World([aes("kek")]).hsmctl()
     listing = list_keys(connection, three_hsms(), check)
-    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 3)
+    cli = CliListing(ClusterKeyListing().with_keys(listing.inventory.user, [reported]), 3, NOW)
     (row,) = key_rows(connection, three_hsms(), listing, check, cli).rows
     assert row.mark is mark
 

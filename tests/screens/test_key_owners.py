@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 from support.screens.stage import opened
 from support.sync.applications import context_with_passwords, hold_keys, owned_key
-from support.world import CLUSTER, World, three_hsms
+from support.world import CLUSTER, NOW, World, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.screens.state.content.key_rows import CliListing, key_rows, list_keys
+from hsmctl.screens.state.content.key_rows import key_rows, list_keys
+from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.replicas.hsm_listings import as_key
@@ -71,6 +72,6 @@ def test_a_new_key_is_not_taken_for_the_older_namesake_of_another_user(tmp_path)
     earlier = (
         ClusterKeyListing().with_keys("crypto_user", [SHARED]).with_keys("billing", [replace(LEDGER, label="tls")])
     )
-    rows = key_rows(connection, three_hsms(), listing, SyncCheck(), CliListing(earlier, 3)).rows
+    rows = key_rows(connection, three_hsms(), listing, SyncCheck(), CliListing(earlier, 3, NOW)).rows
     namesakes = {(row.owner, row.is_foreign) for row in rows if row.key.identity.label == b"tls"}
     assert namesakes == {("", False), ("billing", True)}

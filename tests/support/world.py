@@ -220,6 +220,7 @@ class World:
     def __post_init__(self) -> None:
         self.aws = FakeAws(self.plane)
         self.tokens = FakeTokens(dict.fromkeys(HSMS, self.keys))
+        self.tokens.now = lambda: self.clock.now()
         self.backups = FakeBackups(self.plane)
         self.faults = FakeFaults()
         self.lab = FakeLab(self.plane, self.faults)

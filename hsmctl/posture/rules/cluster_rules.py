@@ -327,7 +327,7 @@ def check_client_hosts(
     """Check that each client host passes `client check` (AV-09)."""
     if not hosts:
         yield not_applicable("the context has no client host")
-    for host, outcome in hosts.items():
+    for host, outcome in sorted(hosts.items()):
         if isinstance(outcome, Failed):
             yield unknown(str(outcome.error), host, outcome.error.hint)
         elif _serves_only_other_clusters(outcome.value) and host not in facts.listed_hosts:

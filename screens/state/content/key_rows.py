@@ -24,7 +24,7 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, UNKNOWN
-from hsmctl.key.finding.all_users import AllKeyListings, merge_reported_keys, visible_keys
+from hsmctl.key.finding.all_users import AllKeyListings, visible_keys
 from hsmctl.key.finding.cli_reports import only_match
 from hsmctl.key.finding.listing import Keys, ReplicaListing
 from hsmctl.key.linter import KeyLinter
@@ -35,6 +35,8 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, WaivedKey
 from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.key.rules.sharing import Reports, reports_of, users_of
+from hsmctl.screens.state.content.present_keys import present_keys
+from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.facts.sync_check import SyncCheck
@@ -50,7 +52,6 @@ from hsmctl.status.rules.problem import Cause
 from hsmctl.sync.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
 from hsmctl.sync.rules.evidence.key_findings import KEY_VALUE_ATTRIBUTES
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
@@ -94,6 +95,8 @@ class KeySync(NamedTuple):
     """A sentence for the details."""
     source: str = ""
     """How this is known."""
+    at: datetime | None = None
+    """The time of the check that says so; None if the listing of cloudhsm-cli does."""
 
     @property
     def differs(self) -> bool:
@@ -122,16 +125,6 @@ _NO_PROBLEMS = KnownProblems()
 NOT_COMPARED = KeySync(NO_FINDING, "no findings", "")
 """The state of a key on a token outside any cluster, until the tokens are compared. Such a token need not hold the keys
 of any other, so this is no warning."""
-
-
-class CliListing(NamedTuple):
-    """What cloudhsm-cli reports of the keys of all crypto users."""
-
-    listing: ClusterKeyListing
-    connected: int
-    """The number of HSMs that cloudhsm-cli was connected to."""
-    at: datetime | None = None
-    """When the listing began."""
 
 
 class KeyGroupRow(NamedTuple):
@@ -286,19 +279,14 @@ def key_rows(
 ) -> KeyRows:
     """Build the sorted rows from a listing, the last sync check and cloudhsm-cli's reports.
 
-    Keys that the listed HSM lacks but other HSMs have get a row too. The first half of this function indexes the ages,
-    lint findings, waivers and check results by key. `row_of` then builds each row from those.
-
-    `checked_sync` finds the sync state of one object, and `sync_of` withdraws a pass that something contradicts. A pair
-    has the worse state of its halves. A row's mark and status are those of its sync state, except that a lint finding
-    takes their place unless the HSMs differ.
+    Keys that the listed HSM lacks but other HSMs have get a row too.
 
     Args:
         cluster: The cluster of the listing; None if a token is shown by itself.
         cli: cloudhsm-cli's reports; None if there are none yet.
         known: The cluster's open problems, which can override a pass.
     """
-    all_keys = merge_reported_keys(listing, cli.listing) if cli else visible_keys(listing)
+    all_keys = present_keys(listing, cli) if cli else visible_keys(listing)
     keys = all_keys.inventory.keys
     user = all_keys.inventory.user.lower()
     reports = None if isinstance(all_keys.reports, Doubt) else all_keys.reports
@@ -325,6 +313,7 @@ def key_rows(
             waived_by_name[name].append(waived)
     evidence = check.coverage.evidence if check.coverage else None
     checked_reports: Reports = {}
+    is_listing_newer = bool(cli and check.at and cli.at > check.at)
     if evidence:
         checked_reports = reports_of(evidence.keys or ())
     comparison_by_identity: dict[Identity, ComparedKey] = {}
@@ -341,16 +330,10 @@ def key_rows(
     problem_by_reference = {
         name: problem for problem in known.problems if problem.sync_finding for name in problem.sync_finding.references
     }
-    is_listing_newer = bool(cli and cli.at and check.at and cli.at > check.at)
     was_just_listed = bool(evidence and evidence.keys is not None and check.at and now - check.at < SETTLED)
 
     def sync_of(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return a key's sync state: that of `checked_sync`, unless it is a pass that no longer stands.
-
-        A pass gives way to a difference in a listing that is newer than the check. Next it gives way to the key's worst
-        open problem (`deciding_problem`). Last, it becomes "outdated" if the list of problems is itself old, for which
-        `sign_of` returns another mark.
-        """
+        """Return a key's sync state: that of `checked_sync`, unless it is a pass that no longer stands."""
         sync = checked_sync(key, report)
         if sync.mark.tone is not Tone.GOOD:
             return sync
@@ -363,42 +346,29 @@ def key_rows(
             return KeySync(mark, brief, problem.says, "Found by a sync check")
         if mark is sync.mark:
             return sync
-        return KeySync(mark, "outdated", "The status or the sync check is not current", sync.source)
+        return KeySync(mark, "outdated", "The status or the sync check is not current", sync.source, sync.at)
 
     def checked_sync(key: Key, report: ReportedKey | None) -> KeySync:
-        """Return a key's sync state from the first of these sources that knows the key.
-
-        1. A comparison in which all replicas have answered. If those were tokens and the key belongs to a cluster, only
-        a difference counts.
-
-        2. The check's evidence, unless the key is new enough to be still being copied. A check that used cloudhsm-cli,
-        for evidence or to read each HSM (`through_host`), knows no certificates and data objects. Those are "not
-        compared".
-
-        3. `report`, from the screen's own listing. A key that some HSM lacks is missing if an open problem says so. It
-        is being copied if a problem says that, or if a check listed the keys less than `SETTLED` (15 minutes) ago, so
-        that the key must be new. Otherwise it may be either. Full coverage passes only if all HSMs are active and
-        cloudhsm-cli was connected to all.
-
-        If none decides, the state is "sync not checked" in a cluster, and `NOT_COMPARED` outside one.
-        """
+        """Return a key's sync state from a comparison, else from the newest listing of cloudhsm-cli."""
         if row := comparison_by_identity.get(key.identity):
             if row.cells not in sync_by_cells:
-                sync_by_cells[row.cells] = _sync_from_comparison(row, replica_names, noun)
+                sync_by_cells[row.cells] = _sync_from_comparison(row, replica_names, noun)._replace(at=check.at)
             # Tokens that agree say nothing about the HSMs behind them.
             if are_replicas_hsms or default_sync is NOT_COMPARED or sync_by_cells[row.cells].differs:
                 return sync_by_cells[row.cells]
         if key.identity.object_class in _NON_KEY_CLASSES and (evidence or check.through_host):
             return _NOT_LISTED
         checked_report = only_match(key, checked_reports)
-        if evidence and checked_report and not evidence.is_new(checked_report):
-            return _reported_difference(checked_report, _MISSING) or _sync_from_coverage(checked_report, evidence)
+        is_settled = bool(evidence and checked_report and not evidence.is_new(checked_report))
+        if evidence and checked_report and is_settled and not is_listing_newer:
+            sync = _reported_difference(checked_report, _MISSING) or _sync_from_coverage(checked_report, evidence)
+            return sync._replace(at=check.at)
         if report is None:
             return default_sync
         cause = problem_by_reference[report.reference].cause if report.reference in problem_by_reference else None
-        if cause is Cause.MISSING:
+        if is_settled or cause is Cause.MISSING:
             if_missing = _MISSING
-        elif cause is Cause.COPYING or was_just_listed:
+        elif cause is Cause.COPYING or was_just_listed:  # the key has come since that check
             if_missing = _COPYING
         else:
             if_missing = _NEW_OR_MISSING

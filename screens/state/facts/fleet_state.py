@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.base.errors import HsmctlError
     from hsmctl.change.storage import Hold
+    from hsmctl.screens.state.facts.cli_listing import CliListing
     from hsmctl.screens.state.facts.running_change import RunningChange
     from hsmctl.screens.state.facts.sync_check import SyncCheck
     from hsmctl.status.rules.facts import Facts
@@ -51,6 +52,8 @@ class FleetState(NamedTuple):
     """How long AWS took to answer, if it was slow twice in a row."""
     checks: Mapping[str, SyncCheck] = _EMPTY_MAPPING
     """The last or running sync check, by cluster id."""
+    key_listings: Mapping[str, CliListing] = _EMPTY_MAPPING
+    """The newest listing of keys, by cluster id."""
     step_checks: frozenset[str] = frozenset()
     """The ids of the clusters whose check, as a step of a repair, is running or waits for another check."""
     token_check: SyncCheck | None = None
@@ -81,6 +84,8 @@ class FleetState(NamedTuple):
     """Interrupted operations and the leftovers of restore tests, whether or not they have a cluster."""
     runs: tuple[RunningChange, ...] = ()
     """The changes that were started in this UI, oldest first."""
+    finished_elsewhere: frozenset[str] | None = None
+    """The ids of the recent operations that other processes have finished; None until the journal was read."""
     opened_at: datetime | None = None
     """When the UI first read the clusters."""
 

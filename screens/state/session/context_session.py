@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from hsmctl.base.conveniences import Conveniences
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
-from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
@@ -40,6 +40,7 @@ from hsmctl.screens.state.session.arming import Arming
 from hsmctl.screens.state.session.check_logins import may_check_unasked, may_repeat_unasked, needs_typed_password
 from hsmctl.screens.state.session.status_reads import (
     check_hosts,
+    finished_operation_ids,
     read_memory,
     read_metrics,
     read_planned_changes,
@@ -47,6 +48,7 @@ from hsmctl.screens.state.session.status_reads import (
     read_unfinished_work,
     running_elsewhere,
 )
+from hsmctl.screens.state.settings.followed_settings import FollowedSettings
 from hsmctl.screens.state.words.shell_commands import for_shell
 
 if TYPE_CHECKING:
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
     from hsmctl.change.rules.event import Event
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
+    from hsmctl.screens.state.facts.cli_listing import CliListing
     from hsmctl.screens.state.facts.known_facts import HostChecks, KnownFacts
     from hsmctl.screens.state.facts.running_change import RunningChange
     from hsmctl.screens.state.facts.sync_check import CheckOptions, SyncCheck
@@ -82,10 +85,8 @@ _REST_FACTOR = 10
 """An automatic check is repeated no sooner than this many times its duration after it began."""
 _RECENT = timedelta(seconds=5)
 """Age up to which a check uses the clusters as they were last read."""
-_OLD_STATUS = timedelta(minutes=10)
-"""The age from which the status is too old to show anything as healthy, as when the refresh is paused."""
-_OLD_CHECK = timedelta(minutes=10)
-"""The age from which a check of keys gives no tick, unless it is repeated less often because it takes long."""
+TICK_LIFETIME = timedelta(minutes=10)
+"""The age from which a reading gives no tick, unless it is repeated less often than every five minutes."""
 CHECK_EVERY = timedelta(seconds=60)
 """Age from which a lab cluster is checked again automatically."""
 
@@ -126,8 +127,6 @@ class ContextSession:
         """Whether AWS is asked; a context with tokens alone has no cluster to ask about."""
         self.opened_tokens: set[str] = set()
         """The names of the tokens that have accepted their PIN here."""
-        self.listed_keys: dict[str, int] = {}
-        """By cluster id: how many keys the Keys view listed last."""
         self.has_focus = True
         """Whether the terminal has the focus; one that does not report it always has."""
         self.has_news = False
@@ -143,6 +142,7 @@ class ContextSession:
         self._hosts_checked_ids: set[str] = set()
         """The ids of the clusters whose client hosts were checked."""
         self._publish = publish
+        self._followed_settings = FollowedSettings()
         self.epoch = 0
         """Counts the moments at which everything read before became outdated."""
         self.changes = 0
@@ -219,13 +219,7 @@ class ContextSession:
         return timedelta(seconds=seconds)
 
     async def _notice_changes(self) -> None:
-        """Compare cheap indicators with those of the last refresh, and outdate or reload what has changed.
-
-        If a cluster or HSM has changed its state, all data becomes outdated. If only the lab's faults or the stored
-        connection tests have changed, or a refused login was cleared (`circumstances.invalidate`, which is only a
-        test), the epoch rises but the checks of client hosts stay valid. A cluster's `Memory` is loaded again if its
-        stored check results (`looks`) have changed.
-        """
+        """Compare cheap indicators with those of the last refresh, and outdate or reload what has changed."""
         from hsmctl.screens.state.session.outside_changes import read_circumstances
 
         with suppress(HsmctlError):  # then everything is still read again at its interval
@@ -303,6 +297,27 @@ class ContextSession:
             self._facts.add(cluster, facts)
             self._set_fleet(self.fleet)
 
+    def share_keys(self, cluster_id: str, listing: CliListing) -> None:
+        """Publish a listing of keys, unless one that began later is known."""
+        known = self.fleet.key_listings.get(cluster_id)
+        if known is None or listing.at >= known.at:
+            self._set_fleet(self.fleet._replace(key_listings={**self.fleet.key_listings, cluster_id: listing}))
+
+    def _share_checked_keys(self, cluster: Cluster, check: SyncCheck, began: datetime) -> None:
+        from hsmctl.screens.state.facts.cli_listing import count_gaps, listing_of_check
+
+        if check.coverage and (listing := listing_of_check(check.coverage.evidence, began)):
+            gaps = count_gaps(self.fleet.known_problems(cluster).problems)
+            self.share_keys(cluster.cluster_id, listing._replace(epoch=self._read_in[cluster.cluster_id], gaps=gaps))
+
+    def follow_settings(self, saved: Context | None) -> None:
+        """Use the hosts and users that another process has saved; `saved` is the context as the file has it."""
+        connection = self.connection
+        context = self._followed_settings.apply_changes(saved, connection.context)
+        if context != connection.context:
+            connection.use_settings(replace(connection.settings, context=context))
+            self.invalidate()
+
     async def read_stored(self, cluster: Cluster) -> None:
         """Reload what checks have stored about the cluster, and publish it to all views."""
         await self._load_stored(cluster)
@@ -357,7 +372,7 @@ class ContextSession:
             self._reading_unfinished = False
 
     async def _note_runs_elsewhere(self) -> None:
-        """Record the operations that other processes are running in this account and region."""
+        """Record the operations that other processes are running in this account and region, or have finished."""
         from hsmctl.screens.state.facts.running_change import change_from_journal
 
         fleet = self.fleet
@@ -367,6 +382,9 @@ class ContextSession:
             self._with_cluster_name(change_from_journal(operation, clock.now())) for operation in operations
         )
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
+        finished_ids = finished_operation_ids(self.connection) - {run.operation_id for run in self.fleet.runs}
+        if finished_ids != self.fleet.finished_elsewhere:
+            self._set_fleet(self.fleet._replace(finished_elsewhere=finished_ids))
 
     def _with_cluster_name(self, run: RunningChange) -> RunningChange:
         if run.plan.cluster_id and (cluster := self.fleet.cluster(run.plan.cluster_id)):
@@ -559,15 +577,7 @@ class ContextSession:
         self._set_fleet(self.fleet)
 
     async def _check(self, cluster: Cluster, options: CheckOptions | None) -> None:
-        """Run one sync check under the cluster's lock, and publish each new state of it in `fleet.checks`.
-
-        The clusters are listed again first, unless the list is seconds old and no run can have changed it. `run_check`
-        then yields a new `SyncCheck` whenever a result arrives.
-
-        The check stores its findings, so the cluster's `Memory` is loaded again and kept in `check.memory`. A later
-        difference from that copy shows that the check's results are outdated. An HsmctlError is not raised, but
-        published as `check.error`.
-        """
+        """Run one sync check, and publish each new state of it. An HsmctlError is published as `check.error`."""
         from hsmctl.screens.state.facts.sync_check import CheckOptions
         from hsmctl.screens.state.session.run_sync_check import run_check
 
@@ -585,11 +595,13 @@ class ContextSession:
             if self.fleet.unread_runs or not is_recent:  # with an old list of HSMs, a client host would seem outdated
                 await self._read_clusters()
                 cluster = self.fleet.cluster(cluster.cluster_id) or cluster
+            began = self.connection.clock.now()
             async for latest in run_check(self.connection, cluster, check, options or CheckOptions()):
-                check = latest
+                check = replace(latest, began=began)
                 if check.coverage or check.through_host:
                     check = replace(check, memory=await self._load_stored(cluster))
                 self._set_check(cluster, check)
+            self._share_checked_keys(cluster, check, began)
             if check.judgement and not check.through_host:  # a check of the evidence may have followed the comparison
                 check = replace(check, memory=await self._load_stored(cluster))
             # `not_read` is the error that kept the HSMs from being read one by one.
@@ -723,17 +735,7 @@ class ContextSession:
         )
 
     def _is_due(self, cluster: Cluster) -> bool:
-        """Return whether a sync check of the cluster should start automatically.
-
-        Never while one is running or the cluster is not in service; always if the last one failed before the AWS
-        credentials were renewed.
-
-        Otherwise, on AWS, only if an operation of this UI has changed the cluster since the last check, that check's
-        results have become outdated (`is_overtaken`), and no login was refused.
-
-        In the lab, a check is due when the epoch has risen, or after `CHECK_EVERY`. After a refused login only the
-        epoch counts, because repeated attempts would lock the user.
-        """
+        """Return whether a sync check should start by itself. Repeating a refused login would lock the user."""
         check = self.fleet.check(cluster)
         if not cluster.state.in_service or check.running:
             return False
@@ -755,14 +757,22 @@ class ContextSession:
         if self._old_statuses(fleet) != fleet.old_statuses or self._old_checks(fleet) != fleet.old_checks:
             self._set_fleet(fleet)
 
+    def is_old(self, cluster: Cluster | None, listed_at: datetime | None) -> bool:
+        """Return whether keys that were listed at that time are long overdue for their next check."""
+        interval = self._intervals.get(cluster.cluster_id if cluster else "", timedelta())
+        return listed_at is not None and self.connection.clock.now() - listed_at > max(TICK_LIFETIME, 2 * interval)
+
+    def is_check_old(self, cluster: Cluster | None) -> bool:
+        """Return whether the UI's own check gives no tick any more, whatever other commands have checked since."""
+        check = self.fleet.check(cluster)
+        return self.is_old(cluster, check.at) or bool(cluster and check.misses_an_hsm_of(cluster))
+
     def _old_checks(self, fleet: FleetState) -> frozenset[str]:
         """Return the ids of the clusters whose last check of keys is long overdue, or is older than an HSM."""
-        now = self.connection.clock.now()
         old_ids = set()
         for cluster in fleet.clusters or ():
             checked_at = fleet.checked_at(cluster)
-            interval = self._intervals.get(cluster.cluster_id, timedelta())
-            if checked_at and now - checked_at > max(_OLD_CHECK, 2 * interval):
+            if self.is_old(cluster, checked_at):
                 old_ids.add(cluster.cluster_id)
             check = fleet.check(cluster)
             if checked_at and checked_at == check.at and check.misses_an_hsm_of(cluster):
@@ -772,7 +782,7 @@ class ContextSession:
     def _old_statuses(self, fleet: FleetState) -> frozenset[str]:
         """Return the ids of all clusters if the status is too old or a read has failed; otherwise none."""
         now = self.connection.clock.now()
-        is_too_old = fleet.status_read_at is not None and now - fleet.status_read_at > _OLD_STATUS
+        is_too_old = fleet.status_read_at is not None and now - fleet.status_read_at > TICK_LIFETIME
         if is_too_old or fleet.error or fleet.status_error:
             return frozenset(cluster.cluster_id for cluster in fleet.clusters or ())
         return frozenset()

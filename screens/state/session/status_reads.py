@@ -108,6 +108,13 @@ def running_elsewhere(connection: Connection, account: str, region: str) -> list
     ]
 
 
+def finished_operation_ids(connection: Connection) -> frozenset[str]:
+    """Return the ids of the recently finished operations, from the journal as it was just read. It does not block."""
+    from hsmctl.status.unfinished import UnfinishedWorkFinder
+
+    return connection.use(UnfinishedWorkFinder).last_finished_ids
+
+
 def _runs_in_other_local_process(connection: Connection, operation: Operation) -> bool:
     """Return whether another process on this machine holds the operation."""
     return connection.operations.holder(operation) not in (None, os.getpid())

@@ -89,6 +89,7 @@ class InitializationScreen(BaseScreen):
     """Shows how far one cluster is from being usable, and offers the next step."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, PROCEED, BEGIN, UP, *_SINGLE_STEP_COMMANDS)
+    shows_history = True
     reload_seconds = 30.0
 
     def __init__(self, session: ContextSession, cluster: Cluster | None) -> None:

@@ -1,8 +1,7 @@
 """The Keys tab: the keys of a cluster or a PKCS#11 token, one row for each key or key pair, worst first.
 
-The screen combines three sources. The *listing* of keys (`self.own.value`) comes from the PKCS#11 library if there is
-one; its `replica` is the HSM or token that was read. The *reports* come later from `cloudhsm-cli`, which alone knows
-owners and sharing. The last sync check (`self.check`) says whether every HSM has each key.
+The keys, their owners and their sharing come from the session's newest listing by `cloudhsm-cli`, the *reports*. Each
+sync check renews them. The screen itself reads the PKCS#11 library, which alone has certificates and data objects.
 
 The `hsmctl key` commands open as forms, filled in with the *chosen* keys: the rows *marked* with the space bar, or else
 the row under the cursor. The class `Mark` and `row.mark` have nothing to do with that; they are a row's status symbol.
@@ -13,6 +12,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
+from datetime import datetime, timedelta
 from functools import partial
 from typing import ClassVar
 
@@ -48,7 +48,6 @@ from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, 
 from hsmctl.screens.state.commands.key_actions import NEEDED_USES, why_unfit_for
 from hsmctl.screens.state.commands.shared_forms import MECHANISMS, TEST_TOKEN
 from hsmctl.screens.state.content.key_rows import (
-    CliListing,
     KeyGroupRow,
     KeyRows,
     key_rows,
@@ -58,6 +57,7 @@ from hsmctl.screens.state.content.key_rows import (
     read_reports,
     rows_so_far,
 )
+from hsmctl.screens.state.facts.cli_listing import CliListing, count_gaps
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.facts.sync_check import CheckOptions
@@ -72,7 +72,7 @@ from hsmctl.screens.widgets.facts import section, status_line
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
 from hsmctl.screens.widgets.table import RowProperties, Table
 from hsmctl.status.rules.problem import Problem
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.key_scope import KeyScope
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris, pair_uri
@@ -200,7 +200,8 @@ def _row_id(row: KeyGroupRow) -> Hashable:
     The owner is included only for a foreign key. That of any other key becomes known later, with the reports, and must
     not change the row's identity.
     """
-    return row.key.identity, row.key.material, row.owner if row.is_foreign else ""
+    digest = row.key.material.digest if row.key.material else None  # whichever listing it is from
+    return row.key.identity, digest, row.owner if row.is_foreign else ""
 
 
 def _fingerprint(row: KeyGroupRow) -> str:
@@ -312,15 +313,10 @@ def _selected_by_text(row_filter: Filter, row: KeyGroupRow) -> bool:
 
 
 class KeyScreen(ClusterOrTokenScreen):
-    """The list of keys, with the details of the selected one beside it.
-
-    Each load runs `_list_keys`, and shows the keys as they arrive. `_show_listing` then builds the rows, and starts
-    `_read_reports` if the reports are outdated: after a change, after the key `r`, or when a new *gap* appears, a
-    difference between the HSMs' key counts. `_reports` is None until the first such read ends, and then holds its
-    result or its error. `_rebuild_rows` combines all sources into `_rows` whenever one of them changes.
-    """
+    """The list of keys, with the details of the selected one beside it."""
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
+    reload_logs_in = True
     reload_seconds = 120.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, DESCRIBE, DELETE, IMPORT, ROTATE, FILTER)
     split = "-beside"
@@ -329,14 +325,12 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def __init__(self, session: ContextSession, subject: Cluster | ShownToken) -> None:
         self._rows = KeyRows()
-        self._shown_check_results: tuple[object, object] = None, None
-        """The results of the check that the rows show."""
-        self._shown_problems = KnownProblems()
-        self._count_problems_at_report: set[Hashable] = set()
-        self._reports: CliListing | HsmctlError | None = None
+        self._row_sources: tuple[object, ...] = ()
+        self._reports_error: HsmctlError | None = None
         self._reports_activity = Activity()
-        self._reports_epoch: int | None = None
-        """The epoch in which cloudhsm-cli was asked. It is slow, so only a change, a gap or `r` asks it again."""
+        self._asked_for: tuple[int, frozenset[Hashable]] | None = None
+        """The epoch and the gaps for which cloudhsm-cli was asked. It is slow and logs in, so no timer asks again."""
+        self._must_ask = False
         self.keys_table: Table[KeyGroupRow] = Table(_COLUMNS, _row_id, id="keys")
         self.keys_table.lists_targets = True
         self.keys_table.rows.properties = RowProperties(PROPERTIES, _rows_meeting)
@@ -427,26 +421,55 @@ class KeyScreen(ClusterOrTokenScreen):
             return f"{verb} takes one key"
         return ""
 
+    @property
+    def data_time(self) -> datetime | None:
+        """Return when the keys were last listed."""
+        reports = self._reports
+        if reports and self.own.at:
+            return max(reports.at, self.own.at)
+        return self.own.at
+
+    @property
+    def _reports(self) -> CliListing | None:
+        listing = self.own.value
+        return self.fleet.key_listings.get(listing.replica.cluster_id) if listing else None
+
+    @property
+    def _is_asking(self) -> bool:
+        return any(worker.group == "reports" and not worker.is_finished for worker in self.workers)
+
+    def tick(self) -> None:
+        """Let the ticks of the rows age, too."""
+        super().tick()
+        if self.on_top:
+            self.show()
+
     def show(self) -> None:
-        """Rebuild the rows if a sync check has new results or the problems about keys have changed."""
-        check = self.check.current
-        has_new_result = (
-            check.judgement is not self._shown_check_results[0] or check.coverage is not self._shown_check_results[1]
-        )
-        if not check.running and (has_new_result or self._key_problems() != self._shown_problems):
+        """Rebuild the rows if one of their sources has changed or become old."""
+        if self.own.value and not self.check.running and self._sources() != self._row_sources:
             self._rebuild_rows()
 
+    def _sources(self) -> tuple[object, ...]:
+        check = self.check.current
+        return check.at, self._reports, self._are_reports_valid, self._key_problems(), check.judgement, check.coverage
+
     def _key_problems(self) -> KnownProblems:
-        return self.fleet.known_problems_for_keys(self.cluster)._replace(problems=self.subject_problems())
+        check = self.check.current
+        reports = self._reports
+        is_replaced = check.at is None or (check.report is None and reports is not None and reports.at > check.at)
+        has_old_ticks = not is_replaced and self.session.is_check_old(self.cluster)
+        return KnownProblems(self.subject_problems(), self.known_problems.is_old or has_old_ticks)
 
-    def _key_count_problem_ids(self) -> set[Hashable]:
-        """Return the ids of the problems that say that CloudWatch's key counts differ between HSMs.
+    @property
+    def _are_reports_valid(self) -> bool:
+        """Whether the reports still show that every HSM has a key. Otherwise they only give the owners."""
+        reports = self._reports
+        if reports is None or self.session.is_old(self.cluster, reports.at):
+            return False
+        return self._active_ids() <= reports.hsm_ids and count_gaps(self.subject_problems()) <= reports.gaps
 
-        Only reports that were read after such a problem appeared can show which key is missing.
-        `_count_problems_at_report` holds the ids that were known when the last read of the reports began, so any
-        further id means that they are outdated.
-        """
-        return {problem.identity for problem in self.subject_problems() if problem.about == KEY_METRIC}
+    def _active_ids(self) -> frozenset[str]:
+        return frozenset(hsm.hsm_id for hsm in self.cluster.active_hsms) if self.cluster else frozenset()
 
     def list_note(self, shown: int, total: int) -> str:
         """Return the note on the table's border: the number of marked rows, or of rows of each kind."""
@@ -469,7 +492,7 @@ class KeyScreen(ClusterOrTokenScreen):
 
     def action_refresh(self) -> None:
         """List the keys again, also with cloudhsm-cli."""
-        self._reports_epoch = None
+        self._must_ask = True
         self.reload()
 
     def action_check(self, arguments: str = "") -> None:
@@ -561,13 +584,7 @@ class KeyScreen(ClusterOrTokenScreen):
             ask_to_accept(self, self.chosen[0], self.own.value.replica, self._rebuild_rows)
 
     async def action_fix(self) -> None:
-        """Open the fix for the selected key, or for the worst problem.
-
-        The first case that applies decides. A problem of `hsmctl status` that names the key gets its own fix. A key
-        that differs between HSMs leads to the Sync tab. A key that breaks lint rules gets the command for the first of
-        them, unless other keys are marked; if that rule has no command, the details open. For any other key, the base
-        class chooses the fix.
-        """
+        """Open the fix for the selected key, or for the worst problem."""
         row = self.keys_table.current
         if self.problem:
             await super().action_fix()
@@ -694,21 +711,25 @@ class KeyScreen(ClusterOrTokenScreen):
             self.verdict.update()
 
     def _show_listing(self, listing: ReplicaListing) -> None:
-        """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated.
-
-        They are outdated if the epoch has risen, or a new problem with key counts has appeared. A token outside any
-        cluster has no reports.
-        """
+        """Show a complete listing, and read the reports of `cloudhsm-cli` again if they are outdated."""
         self._update_list_title(listing)
         self.session.opened_tokens.add(listing.replica.name)
         self._rebuild_rows()
-        is_outdated = (
-            self._reports_epoch != self.session.epoch
-            or not self._key_count_problem_ids() <= self._count_problems_at_report
-        )
-        if is_outdated and listing.replica.cluster_id:
-            self._reports_epoch = self.session.epoch
+        if listing.replica.cluster_id and (self._must_ask or self._needs_reports(listing)):
+            self._must_ask = False
             self._read_reports(listing)
+
+    def _needs_reports(self, listing: ReplicaListing) -> bool:
+        """Return whether cloudhsm-cli must be asked, because no check has just done that."""
+        epoch = self.session.epoch
+        asked_epoch, asked_gaps = self._asked_for or (None, frozenset())
+        if asked_epoch == epoch and count_gaps(self.subject_problems()) <= asked_gaps:
+            return False
+        reports = self._reports
+        if reports is None or reports.epoch != epoch or self.check.is_overtaken or not self._are_reports_valid:
+            return True
+        is_due = self.session.connection.clock.now() - reports.at > timedelta(seconds=self.reload_seconds)
+        return is_due or listing.inventory.user.lower() not in reports.listing.listed_by
 
     def _update_list_title(self, listing: ReplicaListing) -> None:
         users = self._rows.scope.listed_by if self._rows.scope else ()
@@ -725,40 +746,39 @@ class KeyScreen(ClusterOrTokenScreen):
     @work(group="reports", exclusive=True)
     async def _read_reports(self, listing: ReplicaListing) -> None:
         """Read owners and sharing with `cloudhsm-cli`, showing its progress, then rebuild the rows."""
-        count_problem_ids = self._key_count_problem_ids()
+        epoch = self.session.epoch
+        gaps = count_gaps(self.subject_problems())
+        hsm_ids = self._active_ids()
+        self._asked_for = epoch, gaps
         self._reports_activity = Activity()
         progress_timer = self.set_interval(1.0, self.verdict.update)
         try:
             ask = partial(read_reports, self.session.connection, listing)
             with record_activity(self._reports_activity):
-                self._reports = await call(ask)
+                reports = await call(ask)
         except HsmctlError as error:
-            self._reports = error
+            self._reports_error = error
         else:
-            if failures := self._reports.listing.scope.failures:
+            self._reports_error = None
+            reports = reports._replace(epoch=epoch, gaps=gaps, hsm_ids=hsm_ids)
+            self.session.share_keys(listing.replica.cluster_id, reports)
+            if failures := reports.listing.scope.failures:
                 self.warn(f"not all keys were listed: {'; '.join(failures)}")
         finally:
             progress_timer.stop()
-        self._count_problems_at_report = count_problem_ids
         self._rebuild_rows()
 
     @work(group="rows", exclusive=True)
     async def _rebuild_rows(self) -> None:
-        """Combine the listing, the reports, the sync check and the problems into the table's rows.
-
-        Reports show that every HSM has a key only if cloudhsm-cli was `connected` to all HSMs. That number is set to 0
-        if they are older than a problem with key counts, so that they still give the owners but no longer count as such
-        evidence.
-        """
+        """Combine the listing, the reports, the sync check and the problems into the table's rows."""
         if self.own.value is None:
             return
         check = self.check.current
-        reports = None if isinstance(self._reports, HsmctlError) else self._reports
-        if reports and not self._key_count_problem_ids() <= self._count_problems_at_report:
-            reports = reports._replace(connected=0)  # outdated: use it for owners, but not as evidence of sync
-        self._shown_check_results = check.judgement, check.coverage
+        reports = self._reports
+        if reports and not self._are_reports_valid:
+            reports = reports._replace(connected=0)
+        self._row_sources = self._sources()
         problems = self._key_problems()
-        self._shown_problems = problems
         build_rows = partial(key_rows, self.session.connection, self.cluster, self.own.value, check, reports, problems)
         try:
             self._rows = await call(build_rows)
@@ -769,8 +789,8 @@ class KeyScreen(ClusterOrTokenScreen):
         has_other_owners = any(map(self._other_owner, self._rows.rows))
         self.keys_table.show(self._rows.rows, _COLUMNS_OF_SEVERAL_USERS if has_other_owners else _COLUMNS)
         self._update_list_title(self.own.value)
-        if self.cluster:
-            self.session.listed_keys[self.cluster.cluster_id] = self._scope(self.own.value).listed_keys
+        if reports or self._reports_error or not self.own.value.replica.cluster_id:
+            self.keys_table.point_out_new_rows()
         self.verdict.update()
         self.update_header()
         self._repeat_contradicted_check(reports)
@@ -783,7 +803,7 @@ class KeyScreen(ClusterOrTokenScreen):
         repeated, because wrong passwords lock the user.
         """
         check = self.check
-        if not (self.cluster and reports and reports.at and check.ended) or check.login_refused:
+        if not (self.cluster and reports and check.ended) or check.login_refused:
             return
         is_named = any(problem.sync_finding and problem.sync_finding.references for problem in self.subject_problems())
         if reports.at > check.ended and not is_named and any(row.sync.is_uneven for row in self._rows.rows):
@@ -803,18 +823,12 @@ class KeyScreen(ClusterOrTokenScreen):
         return replace(scope, listed_keys=max(scope.listed_keys, shown_keys)) if scope.complete else scope
 
     def _verdict(self, listing: ReplicaListing, width: int) -> list[Spans]:
-        """Return the banner, and a line with the scope and the number of rows in each tally group.
-
-        The worst state decides: keys that differ between HSMs, keys that an open problem names, lint advice, keys that
-        were not checked, and keys that AWS is still copying. A token outside a cluster passes without a sync check.
-        `rows.left_out` counts certificates and data objects that the check cannot see; if they are the only unchecked
-        rows, the keys pass. `banner_verdict` replaces the result if a problem known from another source is worse.
-        """
+        """Return the banner, and a line with the scope and the number of rows in each tally group."""
         rows = self._rows
         inventory = listing.inventory
         counts = [(mark, word, sum(rows.marks[row_mark] for row_mark in marks)) for mark, word, marks in _TALLY_GROUPS]
         (_, _, failed), (_, _, warned), (_, _, unchecked), (_, _, copying) = counts
-        is_asking = any(worker.group == "reports" and not worker.is_finished for worker in self.workers)
+        is_asking = self._is_asking
         holders = "HSMs" if self.cluster else "tokens"
         if rows.differing:
             sync_mark = Mark.ATTENTION if rows.marks[Mark.ATTRIBUTES] == rows.differing else Mark.BAD
@@ -858,19 +872,16 @@ class KeyScreen(ClusterOrTokenScreen):
         return says
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Return the details of the selected key.
-
-        `no_report` is the text in place of owners and sharing if the key has no report: cloudhsm-cli failed, is still
-        being asked, or does not list the key. It is empty if cloudhsm-cli was not asked, or the object is not a key.
-        """
+        """Return the details of the selected key."""
         row = self.keys_table.current
-        checked_at = self.check.at
         if row is None:
             return []
-        if isinstance(self._reports, HsmctlError):
-            no_report = f"Unknown: only cloudhsm-cli reports owners and sharing ({self._reports})"
-        elif self._reports is None:
-            no_report = "Asking cloudhsm-cli" if self._reports_epoch is not None else ""
+        reports = self._reports
+        checked_at = row.sync.at or (reports.at if reports else None)
+        if self._reports_error:
+            no_report = f"Unknown: only cloudhsm-cli reports owners and sharing ({self._reports_error})"
+        elif reports is None or self._is_asking:
+            no_report = "Asking cloudhsm-cli" if self._asked_for else ""
         else:
             no_report = ""
             if row.key.key_type:

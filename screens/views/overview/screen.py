@@ -23,6 +23,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
+from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.problem_panel import ProblemPanel, problem_keys
@@ -93,7 +94,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._capacity_panel = Panel("Capacity", self._capacity)
         self._clients: Table[ClientSummary] = Table((), lambda client: client.name, id="clients", empty=READING)
         self._backups = Detail()
-        self._events = Detail()
+        self._events = Detail(classes=HISTORY)
         self._sessions = MeasurePanel("Sessions, all HSMs", id="sessions")
         self._recent_events: recent_events.RecentEvents | HsmctlError | None = None
         self._selection_widget: Widget | None = None
@@ -348,7 +349,8 @@ class OverviewScreen(ClusterBaseScreen):
 
     @on(ScreenResume)
     def _explain_key_count(self) -> None:
-        note = key_count_note(self._status, self.session.listed_keys.get(self.cluster.cluster_id))
+        cli = self.fleet.key_listings.get(self.cluster.cluster_id)
+        note = key_count_note(self._status, cli.listing.scope.listed_keys if cli else None)
         self._capacity_panel.note(note if self._has_room_for_counts else "")  # a narrow panel shows no count
 
     def _show_finished_repair(self) -> None:

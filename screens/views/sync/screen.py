@@ -35,6 +35,7 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.home_paths import expand_home
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, join_first_names, pluralize
+from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.fix import fix_title
@@ -137,8 +138,8 @@ class SyncScreen(ClusterOrTokenScreen):
         self._counts: Sequence[HsmCounts] = ()
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
         self._hsms = Detail()
-        self._steps = TintedDetail()
-        self._past = Detail()
+        self._steps = TintedDetail(classes=HISTORY)
+        self._past = Detail(classes=HISTORY)
         self._hsms_panel = Panel("Per HSM", self._hsms, id="counts")
         self._steps_panel = Panel("Next steps", self._steps, id="steps")
         self._top = Area(id="compared", classes="row")
@@ -156,6 +157,8 @@ class SyncScreen(ClusterOrTokenScreen):
         of the repair, and its matrix would change the layout midway. Unfolding or searching the keys shows it anyway.
         """
         check = super().check.current
+        if self.cluster and self.fleet.is_checked(self.cluster) and self.session.is_check_old(self.cluster):
+            return check.without_results  # another command has checked since
         is_step = check.through_host and not (check.options and check.options.via == EACH_HSM)
         if is_step and self._is_repairing and not (self._unfolded or self._searching):
             return check.without_results
@@ -169,7 +172,14 @@ class SyncScreen(ClusterOrTokenScreen):
     @property
     def data_time(self) -> datetime | None:
         """Return when the last complete reading ended."""
+        if self.cluster and not self.check.at:
+            return self.fleet.checked_at(self.cluster) or super().check.at
         return super().check.at
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the check that the rows show is too old for a tick."""
+        return bool(self.check.at) and self.session.is_check_old(self.cluster)
 
     @property
     def selected_id(self) -> str | None:
@@ -228,11 +238,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return "PKCS#11"
 
     def show(self) -> None:
-        """Show the check, even while it is running. The rows are rebuilt only if their inputs have changed.
-
-        Those inputs include the replicas that have not answered yet (`waiting_for`). A rebuild also keeps each key's
-        audit log entries for the evidence pane, and CloudWatch's counts of the HSMs that still exist.
-        """
+        """Show the check, even while it is running. The rows are rebuilt only if their inputs have changed."""
         check = self.check
         self.verdict.draw(self._verdict)
         is_repair = self.has_class("-repair")
@@ -428,12 +434,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return tuple(_after_removal(finding) if finding.name in outdated_names else finding for finding in findings)
 
     def _rebuild_table(self) -> None:
-        """Fill the table with the key matrix or the compared items, and set its height.
-
-        The height is that of all rows, even while filtered (`counts[1]`), with the heading and a border of two lines.
-        It is limited to about a quarter of the screen, or to half if the keys are unfolded or the screen has 50 lines.
-        During a repair on a short screen, the matrix keeps only the last line of its column headings.
-        """
+        """Fill the table with the key matrix or the compared items, and set its height."""
         check = self.check
         unfolded = self._unfolded or self._searching
         size = self.app.size
@@ -468,16 +469,7 @@ class SyncScreen(ClusterOrTokenScreen):
         self._top.styles.height = min(max(lines, 2) + 2, max_height)
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the lines of the banner: a symbol, a word and a sentence, followed by notes.
-
-        The banner shows the result of the check. Without one, tokens get a hint on what can be compared. A cluster gets
-        its worst open problem, which is called "unresolved" if it is bad and no HSM is being replaced, or else the time
-        when a stored check last passed. A stored pass counts as "passed" only if it happened while the UI was open
-        (`is_checked`). Then `banner_verdict` lets a worse problem of the cluster replace the result.
-
-        The notes say why the HSMs could not be read one by one (`not_read`), that the cluster is on hold or that this
-        is unknown, and what the check covered (`check_scope`).
-        """
+        """Return the lines of the banner: a symbol, a word and a sentence, followed by notes."""
         check = self.check
         now = self.session.connection.clock.now()
         mark, word, sentence = check_verdict(check)
@@ -496,7 +488,7 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.fleet.is_checked(self.cluster):
                 mark = NO_FINDING
                 word = "passed"
-        elif check.at and mark.tone is Tone.GOOD and self._cluster_id in self.fleet.old_checks:
+        elif check.at and mark.tone is Tone.GOOD and self.is_outdated:
             mark, word, sentence = earlier_check_verdict(check.at)
         mark, word, sentence = self.banner_verdict((mark, word, sentence))
         if check.running:

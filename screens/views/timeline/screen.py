@@ -226,6 +226,7 @@ class TimelineScreen(ClusterBaseScreen):
     split = ""
     """The CSS class of the layout. With none, the details stand beside the list only from 160 columns on."""
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *_TIMELINE_COMMANDS, CHECK)
+    shows_history = True
     reload_seconds = 30.0  # CloudTrail allows only two requests per second
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, SESSIONS, ALARMS, SINCE, FILTER)
     own: OwnData[Timeline]

@@ -39,7 +39,7 @@ class FakeToken:
 
     def inventory(self, *, skip_unreadable: bool = False) -> Inventory:
         keys = tuple(self._tokens.held[self._name])
-        return Inventory(keys=keys, taken_at=NOW, user=self._user, total=len(keys) + self._tokens.hidden)
+        return Inventory(keys=keys, taken_at=self._tokens.now(), user=self._user, total=len(keys) + self._tokens.hidden)
 
     def prove(
         self, nonce: bytes, only: Collection[Identity] | None = None, per_second: float | None = None, *, among=None
@@ -81,6 +81,7 @@ class FakeTokens:
         self.replicate = True
         """Whether a new key appears on all replicas."""
         self.token_for = FakeToken
+        self.now = lambda: NOW
         self.logins: list[Login] = []
         self.hidden = 0
         """Number of objects on every replica that the user cannot see."""
