@@ -439,7 +439,7 @@ class UserAccounts(AdminPlans):
     def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the secrets that `_create` may prompt for, so that the terminal UI can ask before it starts.
 
-        Its cases must match those of `_create`.
+        The cases here must match those of `_create`.
         """
         inputs = CreationInputs.of(step.inputs)
         cluster_id = AdminAccess.of(step.inputs).cluster_id

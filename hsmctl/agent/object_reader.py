@@ -211,7 +211,7 @@ class ObjectReader:
         """Convert an object's raw values to its entry in a listing, and read missing ones separately.
 
         A value is None if the single call did not return it, for example because it is larger than its buffer. A
-        certificate's part is `value`, its CKA_VALUE, which is never in the single call.
+        certificate's `value`, its CKA_VALUE, is never in the single call.
 
         `attributes` and `unknown` are sums of `BITS`. `material` is `{"kind", "digest"}`: the digest of the public
         parts if the type has some and all were read, else the check value, else None. An EC key can also have a

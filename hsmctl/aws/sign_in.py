@@ -101,8 +101,8 @@ class SignIn(Credentials):
     def retry_if_renewed(self, response: tuple[Any, dict[str, Any]] | None, attempts: int, **_: object) -> int | None:
         """Handle botocore's event `needs-retry`: repeat a refused request if there are newer credentials.
 
-        That is safe for changes too, because AWS has not accepted the request. Any such refusal gets a hint under the
-        key `FIX` of the response, for the later error message.
+        That is safe for changes too, because AWS has not accepted the request. A refusal of the credentials gets a hint
+        under the key `FIX` of the response, for the later error message.
 
         Returns the seconds to wait before the retry, or None for no retry.
 

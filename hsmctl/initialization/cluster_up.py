@@ -292,8 +292,8 @@ class ClusterUp(Service):
     ) -> UpTarget:
         """Describe what the cluster is to become, with every default resolved, as the input of `up_steps`.
 
-        A host `is_configured` if it has the cluster's addresses and CA already. The main host is also set up if the
-        context's `customer_ca` file is missing, because that step writes it.
+        A host `is_configured` if it has the cluster's addresses and CA already. The main host is set up all the same if
+        the context's `customer_ca` file is missing, because that step writes it.
         """
         ca_file = self.connection.context_of(cluster).customer_ca
         lacks_ca_file = ca_file is not None and not ca_file.exists()

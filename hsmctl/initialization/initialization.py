@@ -87,7 +87,7 @@ class Initializations(Service):
     def fetch(self, cluster: Cluster, *, restart: bool = False) -> Initialization:
         """Store the cluster's CSR and certificates; `restart` replaces the stored ones.
 
-        Storing another one resets the progress, so it must be verified and signed again.
+        Storing another CSR resets the progress, so it must be verified and signed again.
 
         Raises Conflict if there is no CSR yet. Without `restart`, also if the CSR differs from the one that was fetched
         or signed.

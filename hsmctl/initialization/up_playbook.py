@@ -326,7 +326,7 @@ class UpSteps(Service):
 
         Keys are not listed if the cluster has only one HSM and the host's key availability check would refuse them.
 
-        If a restored cluster's only problem is that it refuses passwords, that is such a warning and no error.
+        If a restored cluster's only problem is that it refuses passwords, that is a warning and no error.
 
         Raises Partial if the HSMs differ, or not all of them were read.
         """

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 def find_replicas(connection: Connection, cluster: str, token: str) -> tuple[Replica, ...]:
     """Return the replicas that hold a service's keys: all HSMs of a lab cluster, or else a single token.
 
-    A real cluster needs no entry: without one, it gets a token that is named by the cluster's id.
+    A real cluster needs no token entry: without one, it gets a token that is named by the cluster's id.
 
     Raises Conflict if nothing matches, and UsageError if the choice is ambiguous.
 

@@ -149,8 +149,8 @@ class KmsKeyReader(Service):
         """Return the key's last use, and its callers since the given time, at most 90 days back.
 
         CloudTrail cannot be searched for the uses of one key, so all KMS events are read and then filtered. If only the
-        latest events could be read (`trail.cut`), the result's `since` is the time of the oldest of them. `unknown` has
-        a sentence for each part that is missing.
+        latest events could be read (`trail.cut`), the result's `since` is the time of the oldest of them. It is None if
+        CloudTrail could not be read at all. `unknown` has a sentence for each part that is missing.
         """
         now = self.clock.now()
         outcome = self.last_use(key)

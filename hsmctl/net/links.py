@@ -53,8 +53,8 @@ def advice_on_links(
 def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tuple[Link, ...]]:
     """Return the links of each client by its id or address; `pairs` is the analysis of the inquiry.
 
-    If it is unusable for any HSM, because it is down or lacks a route, that version is kept, preferably one from which
-    nothing takes over.
+    If a link is unusable for any HSM, because it is down or lacks a route, that version is kept, preferably one from
+    which nothing takes over.
     """
     links_by_client = {}
     for client in inquiry.clients:

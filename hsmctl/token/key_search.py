@@ -285,7 +285,7 @@ class KeySearch:
 
         Pairs that cloudhsm-cli creates share neither label nor id, so only their values link them.
 
-        The search ends when one by check value or modulus returns the key itself: the token can then search by that
+        A search by check value or modulus is conclusive if it returns the key itself: the token can then search by that
         value, and the other half would be in the result if it existed. A search by EC point proves no such thing,
         because a private key may lack that attribute.
         """

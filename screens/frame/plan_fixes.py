@@ -39,7 +39,7 @@ def plan_fixes(plans: Iterable[Plan], screen: DataScreen, verb: str) -> dict[str
 def fix_command(hint: str, plan: Plan) -> Command | None:
     """Return the command for the hint of a plan's failed check; None if there is none.
 
-    The hint `DISABLE_INSTEAD` names no command. So `key disable` is built for the keys that the plan deletes. If the
+    The hint `DISABLE_INSTEAD` names no command, so `key disable` is built for the keys that the plan deletes. If the
     plan has no cluster, its `subject` is the token that holds them.
     """
     if DISABLE_INSTEAD not in parts_of(hint):

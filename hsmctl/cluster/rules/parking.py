@@ -107,9 +107,8 @@ def _is_parked_by_hsmctl(
     An open operation is disregarded while its HSM is still being created, because the keys are only in the backup until
     then.
 
-    =
-        A backup that is newer than the operation and its backup means that the cluster has had HSMs again, and that
-            something else removed them.
+    A backup that is newer than the deletion and its backup means that the cluster has had HSMs again, and that
+    something else removed them.
     """
     parking_operation, later_operations = _last_parking(cluster, operations)
     later_operations = [later for later in later_operations if not _awaits_first_hsm(later, cluster, now)]

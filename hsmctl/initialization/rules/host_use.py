@@ -34,7 +34,7 @@ class OtherUse:
 def other_use(state: ClientState, cluster: Cluster, unused_addresses: Collection[str] = ()) -> OtherUse:
     """Return what the host is configured for besides this cluster.
 
-    `UNCONFIGURED`, the placeholder address of a newly installed SDK, is no use.
+    `UNCONFIGURED`, the placeholder address of a newly installed SDK, does not count.
 
     Args:
         unused_addresses: Addresses that no cluster uses any more, which are ignored.

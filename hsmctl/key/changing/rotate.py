@@ -132,7 +132,7 @@ class KeyRotation(Service):
     ) -> Plan:
         """Plan to create a replacement key with `label`, check that every HSM has it, and share it.
 
-        The new key is shared with the same users; of a pair, only the private key is shared.
+        The new key is shared with the old key's users; of a pair, only the private key is shared.
 
         With `disable`, the steps that disable the old key come last. If its users could be read, those steps first
         check that each of them has the new key, because the old one may have been shared since.

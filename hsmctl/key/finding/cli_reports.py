@@ -1,7 +1,7 @@
 """Reads what only cloudhsm-cli knows about a cluster's keys: key references, owners, sharing and quorums.
 
-PKCS#11 shows no key reference, so they are matched by `Identity` (class, id and label). `Reports` maps each identity to
-the reports that have it.
+PKCS#11 shows no key reference, so reports are matched to keys by `Identity` (class, id and label). `Reports` maps each
+identity to the reports that have it.
 
 If that is ambiguous, the key's *fingerprint* (`Material`) decides: its CKA_CHECK_VALUE, or the SHA-256 of its public
 values.

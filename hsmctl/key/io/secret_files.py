@@ -50,8 +50,8 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
     """Decide whether a text file is hex, base64 or the key itself, and raise UsageError if that is ambiguous.
 
     The text is decoded as hex, or else as base64. Hex, and base64 that ends in "=", count as *clearly encoded*, because
-    a password rarely looks like that. For AES, 32 hex digits thus give a key of 16 bytes, but 32 letters are refused:
-    they are also base64 for 24 bytes.
+    a password rarely looks like that. For AES, 32 hex digits thus give a key of 16 bytes, but 32 other letters are
+    refused: they are also base64 for 24 bytes.
 
     Args:
         lengths: The lengths that the key's type allows; empty for any.

@@ -354,9 +354,9 @@ def _check_sources(
 ) -> Iterator[tuple[AccessSource, tuple[PairResult, ...]]]:
     """Yield each allowed, unregistered source with the results of its paths to one HSM.
 
-    Each is split wherever a subnet, route or rule has a narrower prefix, so that all addresses of a part are treated
-    alike and one address can stand for the part. For example, a subnet 10.0.1.0/24 splits an allowed 10.0.0.0/23 into
-    two /24 parts.
+    An allowed prefix is split wherever a subnet, route or rule has a narrower prefix, so that all addresses of a part
+    are treated alike and one address can stand for the part. For example, a subnet 10.0.1.0/24 splits an allowed
+    10.0.0.0/23 into two /24 parts.
 
     Args:
         query: The HSM and the ports to check.

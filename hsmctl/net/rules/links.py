@@ -205,8 +205,8 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     The "routed" links are behind the route that the HSM's reply takes; the backups are other attachments of a transit
     gateway that could lead to the site.
 
-    Another working link is a spare that can take over, if it is routed or the gateway switches to backups by itself
-    (`fails_over`), which a static route prevents.
+    A working link that is not in use is a spare that can take over, if it is routed or the gateway switches to backups
+    by itself (`fails_over`), which a static route prevents.
     """
     links = _links_towards(snapshot, site, hsm)
     routed = [link for site_link in links.links for link in _expand_site_link(snapshot, site_link, site)]

@@ -102,9 +102,9 @@ def check_association_links(
     An association joins a Direct Connect gateway (`gateway_id`) to a transit gateway or a virtual private gateway
     (`associated_id`).
 
-    If there is none, one link is yielded whose finding says why. It claims that the interface is missing only if the
-    snapshot proves that. If the list of interfaces is absent or incomplete, or an interface's type is unknown, a
-    suitable one may exist, and the finding says what was not read.
+    If there is no suitable interface, one link is yielded whose finding says why. It claims that the interface is
+    missing only if the snapshot proves that. If the list of interfaces is absent or incomplete, or an interface's type
+    is unknown, a suitable one may exist, and the finding says what was not read.
     """
     gateway_id = association.gateway_id
     if snapshot.virtual_interfaces is None:

@@ -388,9 +388,10 @@ def why_incomplete(report: CoverageReport, failed_count: int = 0) -> str:
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
     """Return the precondition that no key or user is known to be only on the HSMs that are removed.
 
-    The names of the copies are stored with `inputs`, so that a waiver covers these and no later ones.
+    The names of the copies at risk are stored with `inputs`, so that a waiver covers these and no later ones.
 
-    If some keys were only counted, it holds but is marked as `unknown`, and its `limit` says what was left out.
+    If some keys were only counted, the precondition holds but is marked as `unknown`, and its `limit` says what was
+    left out.
     """
     names = tuple(sorted(set(map(_stored_name, risks.copies))))
     kinds = sorted({"user" if copy.is_user else "key" for copy in risks.copies}) or ["key"]

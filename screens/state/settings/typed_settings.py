@@ -101,8 +101,8 @@ class TypedSettings:
     Each form has one instance. `run` can be called again with other values, and then replaces them.
 
     The form calls `save` just before the first step of a confirmed plan, and `drop` whenever the command or its
-    confirmation ends. `drop` does nothing after `save`. Thus a cancelled plan leaves no table for a cluster that was
-    never created.
+    confirmation ends. Thus a cancelled plan leaves no table for a cluster that was never created. `drop` does nothing
+    after `save`.
     """
 
     def __init__(self, connection: Connection, path: Path) -> None:

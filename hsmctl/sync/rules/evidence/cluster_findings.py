@@ -138,7 +138,7 @@ def _hint_steps(hint: str) -> tuple[NextStep, ...]:
 
 
 def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report what kept the check from reaching the cluster, in this order.
+    """Report what kept the check from reaching the cluster.
 
     If the keys could not be listed while the host misses HSMs, that is the likely cause, so the repair of the
     connection is advised.

@@ -225,8 +225,8 @@ def kms_user_repair(cluster_id: str) -> Command:
 def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep]:
     """Yield the commands that can repair the user. If there are several, the operator chooses one.
 
-    Keeping the admin is not offered if this check has logged in, or tried to, as that crypto user, because the crypto
-    user's keys would be lost.
+    If the roles differ, keeping the admin is not offered if this check has logged in, or tried to, as that crypto user,
+    because the crypto user's keys would be lost.
     """
     cluster_id = evidence.cluster_id
     name = user.name
