@@ -76,10 +76,8 @@ def check_health(status: ClusterStatus, _: ClusterFacts) -> Iterator[PostureFind
 def check_zones(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that the HSMs span at least two AZs (AV-02).
 
-    The rule does not apply to a cluster that is in one AZ and is meant to be. Otherwise the findings are those of
-    `status` about the AZs. `status` has none for a cluster that is not in use, nor for an unintended single HSM, which
-    it reports under another topic. The default covers both: not applicable, or failed for the single HSM. If all HSMs
-    are in one AZ, the fix becomes the command that adds one in another AZ.
+    `status` has no finding about AZs for a cluster that is not in use, nor for an unintended single HSM, which it
+    reports under another topic. `default` covers both.
     """
     cluster = facts.cluster
     used_zones = cluster.active_zones
@@ -128,11 +126,9 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Posture
     """Check that the HSMs have the same keys, users and policies (AV-03).
 
     The findings come from the `report` of a sync check that a client host has just answered, and from the problems that
-    `status` knows. In the report, UNSEEN means that something could not be checked, and is unknown here. Everything
-    else fails the rule, mildly if only a key's attributes differ or if it is only a NOTE.
+    `status` knows.
 
     Left out are locked users, which US-05 reports, keys too new to be on every HSM (`COPYING`), and notes about counts.
-    If nothing has failed, a last finding says whether the keys were compared at all.
     """
     reported_findings = (
         PostureFinding(
@@ -156,13 +152,8 @@ def check_drift(report: CoverageReport, facts: ClusterFacts) -> Iterator[Posture
 def _status_drift_findings(report: CoverageReport, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Yield the problems with keys and users that `status` knows, except those that the report judged anew.
 
-    A problem from an earlier sync check (`sync_finding`) is dropped in three cases. First, it is a difference in
-    counts, and the report has new counts. Second, the report has seen its `Subject` completely, or has a problem of its
-    own there. Third, it is about the number of users (`USER_METRIC`), and the report explains that by a user whom some
-    HSM lacks (`UserDefect.COVERAGE`).
-
     A key or user that no HSM lists any more (`GONE`) stays a problem even if its `Subject` was checked, because it may
-    be lost rather than repaired. A problem that came from no sync check stays too.
+    be lost rather than repaired.
     """
     if isinstance(facts.status, Failed):
         yield unknown(str(facts.status.error))
@@ -204,10 +195,8 @@ def _key_comparison_findings(report: CoverageReport, facts: ClusterFacts) -> Ite
 def _last_check_listed_keys(report: CoverageReport, facts: ClusterFacts) -> bool:
     """Return whether a recent sync check listed keys, or there are none to list.
 
-    `observations` are the stored results of earlier commands, and those with a `verdict` are sync checks. One counts if
-    it listed keys, or only counted them where the settings allow that (`has_checked_keys`), or if its scope has
-    `UNATTRIBUTED_KEYS`, which stands for a complete listing. There are no keys to list if CloudWatch counts 0 on every
-    HSM.
+    `observations` are the stored results of earlier commands, and those with a `verdict` are sync checks.
+    `UNATTRIBUTED_KEYS` in a scope stands for a complete listing.
     """
     status_facts = facts.status.value.facts if isinstance(facts.status, Ok) else None
     if status_facts is None or status_facts.last_check is None:
@@ -405,9 +394,9 @@ def check_tags(cluster: Cluster, _: ClusterFacts) -> Iterator[PostureFinding]:
 def check_certificates(status: ClusterStatus, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that no certificate expires soon, and that the cluster's has no weak signature (CR-01).
 
-    `facts.certificates` has the status of the certificates, judged again after the other facts were read. Unless it is
-    None, it replaces the findings of `status`. `status` ignores a weak signature, because clients accept it, so that
-    comes from `facts.weak_hash`: the name of the hash algorithm, if it is weak.
+    `facts.certificates` has the status of the certificates, judged again after the other facts were read. `status`
+    ignores a weak signature, because clients accept it, so that comes from `facts.weak_hash`: the name of the hash
+    algorithm, if it is weak.
     """
     default = not_applicable("the cluster has no certificates yet")
     if facts.certificates is not None:
