@@ -311,9 +311,8 @@ class BaseScreen(DataScreen):
     async def _fix_unselected(self, problem: Problem) -> None:
         """Open the next step of a problem that is not selected on this screen.
 
-        The step opens right here only if the problem is of this screen's cluster and context. Otherwise the Problems
-        screen (`ATTENTION`) is opened on the problem, to show which cluster is meant. If there is a step, that screen
-        is then told to run its own fix command.
+        A problem of another cluster or context is first selected on the Problems screen, to show which cluster is
+        meant.
         """
         from hsmctl.screens.frame.fix import open_fix, problem_action
 
@@ -381,10 +380,6 @@ class BaseScreen(DataScreen):
 
     def action_check(self, arguments: str = "") -> None:
         """Handle `:check`, which compares keys now.
-
-        On a token without a cluster, the tokens of its context are compared. Without arguments, everything about the
-        screen's cluster is checked, and the screen stays. With arguments, a sync check of the cluster that they name,
-        or else of the chosen cluster, is started and the Sync tab is opened.
 
         Args:
             arguments: The text after `:check`, written as for the shell command `sync check`.

@@ -381,8 +381,6 @@ def key_rows(
     def report_of(key: Key) -> ReportedKey | None:
         """Return the one report that matches a key, or None.
 
-        The reports are those of the screen's listing, or else of the check.
-
         A key without an `owner` was listed only over PKCS#11, so `user` sees it. If `user` cannot see the reported key,
         the report is about another user's key of the same name, and this key is newer than the reports. It then gets
         none.

@@ -240,10 +240,6 @@ class ContextSession:
     async def refresh_status(self, *, afresh: bool = False) -> None:
         """Read the status (metrics, networks, backups) if it is due; CloudWatch requests cost money.
 
-        It is due when it is older than its interval, the set of clusters has changed, the epoch has risen, or a check
-        has opened or closed a problem. If only its age makes it due, and networks and backups were read recently, only
-        the metrics are read. If the epoch rises meanwhile, it is read once more.
-
         Args:
             afresh: Whether to read it even if it is not due.
         """
@@ -462,8 +458,7 @@ class ContextSession:
     async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Run a sync check of the cluster, and publish its results as they arrive.
 
-        Without `options`, nothing happens if a plain check is already running. Otherwise this waits for the running
-        check. Options hold for this check alone.
+        Options hold for this check alone.
 
         A check with `options.once` is the suggested next step of a problem, and is listed in `fleet.step_checks` so
         that the step shows as running. In the lab, a check during which the epoch rose is repeated.
@@ -499,10 +494,6 @@ class ContextSession:
 
     def clusters_due_for_full_check(self, shown: Cluster | None) -> list[Cluster]:
         """Return the clusters for which `check_everything` should now run without the user's request.
-
-        These are the clusters whose earlier run is due again and that no operation is changing. The cluster on the
-        screen (`shown`) is added for its first run, if no operation runs at all and the context allows a login that
-        nobody asked for.
 
         A cluster whose check may ask the operator for a password is never returned, nor are
         the lab's, which are checked anyway. None is returned while the terminal lacks the focus.

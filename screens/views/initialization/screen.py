@@ -224,13 +224,7 @@ class InitializationScreen(BaseScreen):
         return values
 
     async def action_begin(self) -> None:
-        """Open the form for a new cluster.
-
-        A wizard that was opened for one cluster leaves that to the app's command `new`. Otherwise this wizard is
-        reused. If it shows an unfinished operation, the first key press only warns, which `_warned_operation_id`
-        remembers. Then the shown operation becomes `_hidden_operation_id`, so that later reads show an empty wizard
-        until another operation starts.
-        """
+        """Open the form for a new cluster."""
         operation = self._progress.operation
         unfinished = self._progress.open_operation
         if self._requested_cluster:
@@ -254,12 +248,7 @@ class InitializationScreen(BaseScreen):
             await self.perform(UP)
 
     async def action_proceed(self) -> None:
-        """Resume the interrupted operation, or plan all that is left.
-
-        While the first read of the progress is running, the command is posted again to be run later (`HandedOver`). An
-        unfinished operation is resumed after a confirmation, and one that paused for an offline CA continues with its
-        own arguments. Otherwise the form of `cluster up` opens.
-        """
+        """Resume the interrupted operation, or plan all that is left."""
         progress = self._progress
         if self._is_change_running:
             self.warn("It is running; x shows every step")
@@ -313,11 +302,7 @@ class InitializationScreen(BaseScreen):
     async def _refresh_progress(self) -> None:
         """Read the progress until no reload is pending.
 
-        `reload` sets `_stale`, so a request that arrives during a read causes one more read. A failed read keeps the
-        last progress and sets `_error`. The progress of the hidden operation is replaced with an empty one.
-
-        If the next step has changed, the cursor moves to it, or to the last step once all are done. It stays where it
-        is if the user had moved it to another step.
+        `reload` sets `_stale`, so a request that arrives during a read causes one more read.
         """
         while self._stale:
             self._stale = False
@@ -378,8 +363,7 @@ class InitializationScreen(BaseScreen):
         """The name of the command that runs only the next step; empty if there is none.
 
         There is none while an operation is unfinished, or waits for an offline CA's signature: only the whole plan can
-        continue then. Otherwise the state of the initialization decides. A CSR is first saved and then verified, and it
-        is saved again if it is no longer the one that was verified or signed (CHANGED).
+        continue then.
         """
         progress = self._progress
         if progress.open_operation or progress.interrupted or progress.status is None:
@@ -422,10 +406,8 @@ class InitializationScreen(BaseScreen):
     def _verdict(self) -> tuple[Mark, str, str]:
         """Return the banner's mark, word and sentence.
 
-        The most urgent state decides: a running change, a progress that is not known, a failed run, an operation in
-        another process, a danger, an interrupted operation, and last the next step. The danger (`status.critical` or
-        `takeover_warning`) is that anyone who can reach the HSM can set the first admin's password before the cluster
-        is activated.
+        "Unsafe" means that anyone who can reach the HSM can set the first admin's password before the cluster is
+        activated.
         """
         progress = self._progress
         run = self._last_run

@@ -275,9 +275,7 @@ def _filter_cells(row: KeyGroupRow) -> list[str]:
 def _rows_meeting(conditions: Sequence[FilterTerm], rows: Sequence[KeyGroupRow]) -> tuple[Sequence[KeyGroupRow], str]:
     """Return the rows that meet a filter's conditions, and a note about undecided rows.
 
-    A condition tests a property of a key, such as its age or owner. A row is undecided, and left out, if no condition
-    is false but one needs a value that is not known. If a condition cannot be parsed, no row is returned and the note
-    says why.
+    A row is undecided, and left out, if no condition is false but one needs a value that is not known.
     """
     try:
         tests = [parse_condition(condition) for condition in conditions]
@@ -798,9 +796,7 @@ class KeyScreen(ClusterOrTokenScreen):
     def _repeat_contradicted_check(self, reports: CliListing | None) -> None:
         """Start another sync check if the reports contradict the last one, so that all tabs agree.
 
-        That is the case if the reports are newer than the check and show a key that is not the same on every HSM
-        (`is_uneven`), while no problem identifies a key by its reference yet. After a refused login nothing is
-        repeated, because wrong passwords lock the user.
+        After a refused login nothing is repeated, because wrong passwords lock the user.
         """
         check = self.check
         if not (self.cluster and reports and check.ended) or check.login_refused:
@@ -812,9 +808,8 @@ class KeyScreen(ClusterOrTokenScreen):
     def _scope(self, listing: ReplicaListing) -> KeyScope:
         """Return whose keys the rows cover and how many keys that is, for the line below the banner.
 
-        The source is the rows' own scope, else that of the listing, else the token's key counts. If the scope covers
-        the keys of every crypto user (`complete`), its count is raised to that of the rows, which include keys that a
-        sync check has found but the listed HSM lacks.
+        If the scope covers the keys of every crypto user (`complete`), its count is raised to that of the rows, which
+        include keys that a sync check has found but the listed HSM lacks.
         """
         scope = self._rows.scope or visible_keys(listing).scope
         scope = scope or KeyScope.of(listing.inventory.key_count, (), (), listing.inventory.total_keys)

@@ -287,9 +287,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def reload(self) -> None:
         """Check again if the last check failed, or if a change may have repaired the cluster.
 
-        A failed check is repeated unless that would send a refused password again (`may_be_repeated`). A completed one
-        is repeated if it has a finding or its results are outdated (`is_overtaken`), but not after a refused login, and
-        not in the lab (`free_reads`), which is checked automatically.
+        A refused password is never sent again. The lab (`free_reads`) is checked automatically after a change.
         """
         check = super().check
         if self.cluster is None:
@@ -542,25 +540,8 @@ class SyncScreen(ClusterOrTokenScreen):
     def _caution_and_repair(self) -> tuple[str, Repair | None]:
         """Return a warning about what must not be done, and the repair for the "Next steps" pane.
 
-        The finding is that of the selected row, else that of the first row. A *root* problem is one that `follows_from`
-        no other. The first case that applies decides:
-
-        1. Tokens outside a cluster differ: the steps for the selected key, or else for the first key that differs.
-
-        2. AWS is creating or deleting an HSM for a repair: that repair, whatever the check found.
-
-        3. The finding is about a connection, and no root problem matches it: it is only a symptom, so the steps of the
-        worst root problem, if there are any.
-
-        4. A problem matches the finding: its repair. A match has the finding's name in `about`; among keys with the
-        same label, the one with the finding's identity in `discriminator` is preferred.
-
-        5. Any other finding: steps derived from it and from the cluster's status (`facts`), or just "Check again" until
-        that status has been read.
-
-        6. No finding, but the check ended without passing: the steps of the worst root problem, or "Check again".
-
-        7. Otherwise the repair of an open sync problem or of a hold; None if there is nothing to do.
+        A finding about a connection that no root problem matches is only a symptom, so it gets the steps of the worst
+        root problem.
         """
         problems = self.fleet.problems.get(self._cluster_id, ())
         check = self.check
@@ -662,15 +643,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return ()
 
     def _detail(self, room: Size) -> Sequence[Spans]:
-        """Return the lines of the evidence pane for the selected row.
-
-        A `Compared` row gets its evidence. In the key matrix, a single key gets what each replica holds of it.
-        Otherwise the pane says how many keys were verified by using them and how many only compared by metadata, unless
-        a replica was unreadable.
-
-        A line or tile for each replica follows; below a single key only if there is room for all of them. Spare room
-        gets the legend of the symbols.
-        """
+        """Return the lines of the evidence pane for the selected row."""
         row = self.rows.current
         check = self.check
         if isinstance(row, Compared):
