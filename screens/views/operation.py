@@ -323,10 +323,8 @@ _REASON_WINDOW_WIDTH = 96
 class OperationScreen(BaseScreen):
     """The table of operations, with a summary banner (`verdict`) and a pane for the selected one (`detail`).
 
-    `read` loads the journal on a thread, at the start and then every `reload_seconds` or on request. It keeps the
-    newest records in `_page`, which is reused while the journal is unchanged, their operations in `_journaled`, and who
-    else runs each in `_other_processes`. If it fails, `_error` is set and the old data stays. `show` merges that data
-    with this UI's runs and redraws, and `tick` is called every second.
+    `read` loads the journal on a thread, at the start and then every `reload_seconds` or on request. If it fails,
+    `_error` is set and the old data stays.
     """
 
     commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, RESUME, ABANDON)
@@ -552,12 +550,7 @@ class OperationScreen(BaseScreen):
         )
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner that sums up the list.
-
-        The first case that applies decides: the journal is unreadable, an operation is interrupted, one is running, the
-        journal is still being read, or the newest operation failed and was not abandoned. Otherwise the banner says
-        "idle", and mentions older operations if the journal was too long to read in full (`left_out`).
-        """
+        """Return the banner that sums up the list."""
         entries = self.operations.rows.items
         width = room.width
         running = [entry for entry in entries if entry.running]

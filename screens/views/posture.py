@@ -119,12 +119,7 @@ class PostureScreen(ClusterBaseScreen):
         return await call(lambda: self.session.connection.use(PostureChecks).check(options))
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Describe what was seen, why it matters, and the next commands.
-
-        Only a rule that is broken or unknown is titled as a requirement and gets its reason. Each finding shows its
-        `grade` (proved, reported or inferred), the time of its data if that was not read just now, and the reason and
-        end date of a `waiver` that accepts it.
-        """
+        """Describe what was seen, why it matters, and the next commands."""
         result = self.rules.current
         width = room.width
         if result is None:

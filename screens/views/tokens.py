@@ -238,12 +238,7 @@ class TokensScreen(OverallScreen):
         return columns
 
     def _verdict(self, room: Size) -> list[Spans]:
-        """Return the banner for all tokens.
-
-        If a context's last comparison of its tokens (`token_check`) found keys that really differ (`judgement.wrong`),
-        the banner is that comparison's verdict. Otherwise it says how reading the tokens went: some failed, all
-        answered, some are still being read, or the rest wait for their PIN.
-        """
+        """Return the banner for all tokens."""
         tokens = self._sessions.tokens
         outcomes = [self._facts.outcomes.get(token.identity) for token in tokens]
         total = pluralize(len(tokens), "token")
