@@ -198,7 +198,7 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     if code in _SKEWED or (may_be_clock and _clock_differs(error)) or why.startswith(_SKEWED_TEXTS):
         return Denied("the clock of this machine is wrong", why, "set the clock, then try again: timedatectl status")
     if code == EXPIRED_OR_SKEWED:
-        hint = f"{renewal}; if that does not help, check the clock: timedatectl status"
+        hint = renewal + "; if that does not help, check the clock: timedatectl status"
         return Denied("AWS session expired, or the clock of this machine is wrong", why, hint)
     if code in EXPIRED:
         return Denied("AWS session expired", why, renewal)

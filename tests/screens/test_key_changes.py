@@ -14,6 +14,8 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.picture import draw_screen
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.plan_result import result_lines
 from hsmctl.screens.widgets.result_window import ResultWindow
@@ -36,6 +38,16 @@ async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_d
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
         assert not isinstance(stage.app.screen, ResultWindow)
         await stage.shows("key")
+
+
+async def test_a_script_that_typed_the_reason_into_a_form_still_deletes_its_key(tmp_path):
+    world = World()
+    world.tokens.held = {"dev": [aes("a")]}
+    context = Context(name="soft", tokens=(TokenEntry(name="dev", module="libsofthsm2.so"),))
+    app = HsmctlApp(world.hsmctl(context, folder=tmp_path))
+    app.session.arming.arm()
+    await draw_screen(app, "keys", (120, 40), ["ctrl+d", "x", "ctrl+j", "a", "ctrl+j"])
+    assert not world.tokens.held["dev"]
 
 
 async def test_after_a_rotation_the_old_key_is_still_selected(tmp_path):
