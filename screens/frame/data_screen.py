@@ -20,7 +20,6 @@ from textual.app import ComposeResult
 from textual.geometry import Size
 from textual.screen import Screen
 
-from hsmctl.base.command import first_command
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.text_format import pluralize
 from hsmctl.screens.frame.session_app import SessionApp
@@ -395,7 +394,7 @@ class DataScreen(Screen[None]):
 
     def action_copy_fix(self) -> None:
         """Copy the shell command of what `f` opens."""
-        if command := first_command(self.selected_fix.command or self.selected_fix.says):
+        if command := self.selected_fix.shell_line:
             copy_text(self.app, self.runnable(command))
         else:
             self.warn("there is no command to copy here")
