@@ -47,6 +47,7 @@ CURRENT_TYPE = HsmType(
     oldest_sdk=(5, 9),
 )
 """The type of new and restored clusters."""
+_FIRST_GENERATION = "hsm1"
 _CURRENT_GENERATION = "hsm2"
 _TYPES = (
     CURRENT_TYPE,
@@ -70,10 +71,11 @@ _TYPES = (
 
 
 def type_named(name: str) -> HsmType:
-    """Return an HSM type. An unknown one is refused nothing, and is credited with no FIPS certificate."""
+    """Return an HSM type. An unknown one has the client software of its generation, and no FIPS certificate."""
     for hsm_type in _TYPES:
         if hsm_type.name == name:
             return hsm_type
     if name.startswith(_CURRENT_GENERATION):
         return replace(CURRENT_TYPE, name=name, fips_certificate="")
-    return HsmType(name=name, limits=CURRENT_TYPE.limits)
+    is_first_generation = name.startswith(_FIRST_GENERATION)
+    return HsmType(name=name, limits=CURRENT_TYPE.limits, works_with_openssl_provider=not is_first_generation)
