@@ -20,10 +20,7 @@ from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 from hsmctl.agent.ckr import Refused, ckr_name, numbers
-from hsmctl.agent.curves import (
-    EC_CURVES,
-    ED25519,
-)
+from hsmctl.agent.curves import EC_CURVES, ED25519
 
 ReadPage = Callable[[list[int]], "list[dict[str, Any] | None]"]
 """A function that reads objects by their handles; None stands for an object that no longer exists."""

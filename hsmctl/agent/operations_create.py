@@ -18,11 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hsmctl.agent.ckr import Refused
-from hsmctl.agent.curves import (
-    EC_CURVES,
-    ED25519,
-    X25519,
-)
+from hsmctl.agent.curves import EC_CURVES, ED25519, X25519
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.object_reader import CKK_CLOUDHSM_ML_DSA
 from hsmctl.agent.operations_mechanism import mechanism_named, offers, prepare_mechanism

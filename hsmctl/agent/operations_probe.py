@@ -12,10 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.agent.ckr import Refused
-from hsmctl.agent.curves import (
-    EC_CURVES,
-    ED25519,
-)
+from hsmctl.agent.curves import EC_CURVES, ED25519
 from hsmctl.agent.inventory import Module, ModuleSession, TokenOperation
 from hsmctl.agent.operations_create import absent_uses, derived_defaults, generate_ed25519
 from hsmctl.agent.operations_mechanism import offers, prepare_mechanism

@@ -23,10 +23,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from hsmctl.agent.ckr import Refused
-from hsmctl.agent.curves import (
-    NAMES_BY_PARAMS,
-    curve_named,
-)
+from hsmctl.agent.curves import NAMES_BY_PARAMS, curve_named
 from hsmctl.agent.inventory import Listing, Module, ModuleSession
 from hsmctl.agent.object_reader import BITS
 

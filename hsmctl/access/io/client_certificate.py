@@ -13,10 +13,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from hsmctl.agent.curves import (
-    CA_CURVE_NAMES,
-    curve_named,
-)
+from hsmctl.agent.curves import CA_CURVE_NAMES, curve_named
 from hsmctl.base.certificate_signatures import (
     is_authority,
     is_issued_by,

@@ -19,10 +19,7 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import TYPE_CHECKING, Self
 
-from hsmctl.agent.curves import (
-    CA_CURVE_NAMES,
-    curve_named,
-)
+from hsmctl.agent.curves import CA_CURVE_NAMES, curve_named
 from hsmctl.aws.cluster import Certificates
 from hsmctl.base.certificate_signatures import (
     extensions_fault,

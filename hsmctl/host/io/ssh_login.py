@@ -29,9 +29,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from paramiko.agent import AgentKey, AgentSSH
 from paramiko.pkey import PublicBlob
 
-from hsmctl.agent.curves import (
-    curve_named,
-)
+from hsmctl.agent.curves import curve_named
 from hsmctl.base.errors import Denied, Unreachable, reason
 from hsmctl.base.secret import is_open_to_others
 from hsmctl.base.text_format import printable, shell_word, shorten

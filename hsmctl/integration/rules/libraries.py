@@ -8,9 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-)
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.integration.rules.host import HostSoftware, version_of
 from hsmctl.integration.rules.integration import OPENSSL_SERVERS, HsmLibrary, Integration, Product

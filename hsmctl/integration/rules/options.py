@@ -10,10 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from hsmctl.agent.curves import (
-    P256,
-    P384,
-)
+from hsmctl.agent.curves import P256, P384
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import printable, short_label

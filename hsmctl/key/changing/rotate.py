@@ -19,9 +19,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from hsmctl.agent.curves import (
-    X25519,
-)
+from hsmctl.agent.curves import X25519
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Partial, UsageError
 from hsmctl.base.polling import Wait

@@ -9,9 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hsmctl.agent.curves import (
-    ED25519,
-)
+from hsmctl.agent.curves import ED25519
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.cli.session import Session

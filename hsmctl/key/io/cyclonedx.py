@@ -27,9 +27,7 @@ from cyclonedx.output import make_outputter
 from cyclonedx.schema import OutputFormat, SchemaVersion
 
 from hsmctl import __version__
-from hsmctl.agent.curves import (
-    curve_named,
-)
+from hsmctl.agent.curves import curve_named
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 

@@ -17,13 +17,7 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.agent.curves import (
-    CURVES,
-    EC_CURVES,
-    ED25519,
-    X25519,
-    curve_named,
-)
+from hsmctl.agent.curves import CURVES, EC_CURVES, ED25519, X25519, curve_named
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64

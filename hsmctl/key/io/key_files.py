@@ -18,10 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa, x25519
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.agent.curves import (
-    X25519,
-    curve_named,
-)
+from hsmctl.agent.curves import X25519, curve_named
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import PemBlock

@@ -14,13 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa,
 from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-    ED25519,
-    NAMES_BY_PARAMS,
-    X25519,
-    curve_named,
-)
+from hsmctl.agent.curves import EC_CURVES, ED25519, NAMES_BY_PARAMS, X25519, curve_named
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.token.io.ecdsa import elliptic_curve

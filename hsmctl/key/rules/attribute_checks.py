@@ -9,9 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from hsmctl.agent.curves import (
-    CURVES,
-)
+from hsmctl.agent.curves import CURVES
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.key.rules.lint_rules import Broken, Doubt
 from hsmctl.key.rules.lost_uses import what_stops

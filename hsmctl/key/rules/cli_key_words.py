@@ -11,9 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-)
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.key.rules.import_templates import KINDS

@@ -9,9 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hsmctl.agent.curves import (
-    P384,
-)
+from hsmctl.agent.curves import P384
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, fill_blank
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.key.rules.lost_uses import what_stops

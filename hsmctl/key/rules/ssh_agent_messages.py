@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-)
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_format import clip_long_words, printable
 

@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.agent.curves import (
-    ED25519,
-)
+from hsmctl.agent.curves import ED25519
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import shell_word

@@ -11,9 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 
-from hsmctl.agent.curves import (
-    CURVES,
-)
+from hsmctl.agent.curves import CURVES
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, Unreachable, UsageError
 from hsmctl.base.text_format import printable

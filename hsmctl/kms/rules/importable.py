@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-)
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import instant

@@ -15,9 +15,7 @@ from functools import lru_cache
 from operator import itemgetter
 from typing import Any
 
-from hsmctl.agent.curves import (
-    NAMES_BY_PARAMS,
-)
+from hsmctl.agent.curves import NAMES_BY_PARAMS
 from hsmctl.agent.frame import Malformed
 from hsmctl.agent.object_reader import BITS
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command

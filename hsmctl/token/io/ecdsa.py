@@ -16,9 +16,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed, encode_ds
 from cryptography.hazmat.primitives.hashes import SHA256, SHA384, SHA512
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-)
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.base.certificate_signatures import is_authority
 from hsmctl.token.rules.proof import Certified
 

@@ -15,10 +15,7 @@ import secrets
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from hsmctl.agent.curves import (
-    CURVES,
-    curve_named,
-)
+from hsmctl.agent.curves import CURVES, curve_named
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_file import decode_text

@@ -9,11 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil
 
-from hsmctl.agent.curves import (
-    ED25519,
-    P256,
-    P384,
-)
+from hsmctl.agent.curves import ED25519, P256, P384
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.mechanism import Mechanism, Speed, TokenFacts
 

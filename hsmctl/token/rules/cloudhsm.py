@@ -10,10 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hsmctl.agent.curves import (
-    ED25519,
-    NAMES_BY_PARAMS,
-)
+from hsmctl.agent.curves import ED25519, NAMES_BY_PARAMS
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.settings.hints import set_token_cluster
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named

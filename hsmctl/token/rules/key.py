@@ -18,11 +18,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from hsmctl.agent.curves import (
-    EC_CURVES,
-    ED25519,
-    X25519,
-)
+from hsmctl.agent.curves import EC_CURVES, ED25519, X25519
 from hsmctl.base.errors import UsageError
 
 

@@ -9,10 +9,7 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
-from hsmctl.agent.curves import (
-    ED25519,
-    X25519,
-)
+from hsmctl.agent.curves import ED25519, X25519
 from hsmctl.agent.object_reader import usual_encoding
 from hsmctl.token.rules.key import Key
 

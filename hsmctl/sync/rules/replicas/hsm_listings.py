@@ -12,9 +12,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from hsmctl.agent.curves import (
-    curve_named,
-)
+from hsmctl.agent.curves import curve_named
 from hsmctl.base.text_format import short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT
