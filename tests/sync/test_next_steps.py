@@ -15,7 +15,7 @@ from hsmctl.base.settings.hints import config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import UserDefect
-from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, keys_of
+from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -31,7 +31,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.next_steps import failed_hsm_steps, with_next_steps
 from hsmctl.sync.rules.problem_findings import current_finding, merge_with_earlier_checks
-from hsmctl.sync.rules.situation import READING_FAILED, EarlierActions, Purchase, Situation
+from hsmctl.sync.rules.situation import EVIDENCE_SAVED, READING_FAILED, EarlierActions, Purchase, Situation
 from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
 
 MINUTE = timedelta(minutes=1)
@@ -103,6 +103,14 @@ def test_a_missing_key_from_the_alarm_to_the_release():
     assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
     assert due(hsms=(GOOD, NEW)) == {"sync check"}
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
+
+
+@pytest.mark.parametrize(("differs_for", "passed_ago", "is_advised"), [(60, 70, False), (20, 70, True), (60, 20, True)])
+def test_evidence_is_advised_once_in_each_incident(differs_for, passed_ago, is_advised):
+    scope = Scope(hsms=(GOOD.hsm_id, FAULTY.hsm_id))
+    written = Observation(at=NOW - 30 * MINUTE, scope=scope, details={EVIDENCE_SAVED: "case.json"})
+    passed = replace(CHECKED, at=NOW - passed_ago * MINUTE, scope=replace(scope, subjects=(Subject(Topic.USERS),)))
+    assert ("sync evidence" in due(passed, written, missing(minutes=differs_for))) == is_advised
 
 
 @pytest.mark.parametrize(

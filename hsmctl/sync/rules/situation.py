@@ -168,10 +168,13 @@ class Situation:
 
     @cached_property
     def evidence_note(self) -> Observation | None:
-        """The note of a file for AWS Support, if one was written recently, and since the keys differ."""
+        """The note of a file for AWS Support, if one was written during this incident.
+
+        Late counts can date a problem back into the incident before it, so a passed check also outdates the file.
+        """
         for note in filter(self._is_recent, reversed(self.observations)):
             if EVIDENCE_SAVED in note.details and note.at >= (self.keys_differ_since or note.at):
-                return note
+                return note if note.at >= self.in_sync_at(*note.scope.hsms) else None
         return None
 
     @property
