@@ -159,7 +159,8 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
 
     repair = problem.remedy.repair
     line: Spans = (("   ", TextRole.PLAIN),)
-    if repair and repair.progress:
+    is_one_plan = repair and repair.is_running and repair.due_command_is("hsm replace")
+    if repair and repair.progress and not is_one_plan:  # the header counts the steps of that plan
         line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
     fix = problem_action(problem)
     if repair and repair.is_running:

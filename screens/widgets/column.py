@@ -101,6 +101,12 @@ def fit_spans(spans: Spans, width: int, *, right: bool = False) -> Iterator[Span
         yield " " * spare, TextRole.PLAIN
 
 
+def cut_text(text: str, width: int) -> str:
+    """Return at most this much of a text, ending with a whole word if possible."""
+    fitted, _ = next(fit_spans(((text, TextRole.PLAIN),), width))
+    return fitted.rstrip()
+
+
 def align_left_and_right(left: Spans, right: Spans, width: int) -> Spans:
     """Return a line with `left` at its start and `right` at its end. `left` is cut if there is no room."""
     room = width - sum(cell_len(text) for text, _ in right)

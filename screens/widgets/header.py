@@ -19,7 +19,7 @@ from textual.widget import Widget
 
 from hsmctl.base.text_format import shorten
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.widgets.column import fit_spans
+from hsmctl.screens.widgets.column import cut_text
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 
 _MIN_NAME_WIDTH = 7
@@ -100,8 +100,8 @@ class Header(Widget):
 def _with_title(part: Part, room: int) -> Part:
     if not part.title or room < _MIN_TITLE_WIDTH:
         return part
-    title, role = next(fit_spans(((f" {part.title}", TextRole.STRONG),), room))
-    return part._replace(spans=(part.spans[0], (title.rstrip(), role), *part.spans[1:]))
+    title = cut_text(f" {part.title}", room), TextRole.STRONG
+    return part._replace(spans=(part.spans[0], title, *part.spans[1:]))
 
 
 def _gap(width: int) -> Part:

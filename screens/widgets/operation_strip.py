@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import elapsed_text, pluralize, shorten
+from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.screens.state.commands.command_list import OPERATION
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.widgets.column import align_left_and_right
+from hsmctl.screens.widgets.column import align_left_and_right, cut_text
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
@@ -37,14 +37,7 @@ class OperationStrip(Detail):
 
 
 def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:
-    """Return what is running, in two lines at most.
-
-    Each line is a tuple of (text, style role) pairs.
-
-    Args:
-        runs: The plans that are being executed. A plan is a change as a list of steps.
-        commands: The titles of the commands that run without a window.
-    """
+    """Return what is running, in two lines at most."""
     lines = [progress_line(run, now, width) for run in runs]
     lines += [
         (sign(Mark.PENDING), (f" {capital(title)}", TextRole.STRONG), ("  no answer yet", TextRole.MUTED))
@@ -77,7 +70,7 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
     room = width - len("● ") - len(count) - len(times) - 2
-    title = shorten(capital(run.title), max(_MIN_STEP_WIDTH, room))
+    title = cut_text(capital(run.title), max(_MIN_STEP_WIDTH, room))
     step_text = ""
     if room - len(title) > _MIN_STEP_WIDTH and not run.approval_request:
         step_text = f": {step.says}"

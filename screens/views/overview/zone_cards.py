@@ -34,7 +34,7 @@ _SIGN_WIDTH = 2
 _PLOT_TILE_HEIGHT = 4
 """The lines of text in a tile with plots. Without further lines, the plots stand beside the counts."""
 _PLOT_ASPECT = 14
-"""The columns that a tile needs for each line of a plot."""
+"""The columns that a tile needs for each line of a plot. Tiles above one another share these lines."""
 _MIN_PLOT_LINE_WIDTH = 52
 _NAME_WIDTH = len(" ? hsm-abcdefghijk ")
 _INDENT = ("   ", TextRole.PLAIN)
@@ -260,7 +260,7 @@ class ZoneCards(Area, can_focus=True):
         self._prepare_plots(has_room=spare_lines >= 0)
         self._tile_height = _MIN_TILE_SIZE.height - 1
         if self._plots:
-            self._tile_height = _PLOT_TILE_HEIGHT + 2 * min(spare_lines // 2, room.width // _PLOT_ASPECT)
+            self._tile_height = _PLOT_TILE_HEIGHT + 2 * min(spare_lines // 2, room.width // _PLOT_ASPECT // rows)
         return rows * (self._tile_height + 1) - 1
 
     def _fit_lines(self, zones: Collection[Sequence[HsmFigures]], room: Size) -> int:
