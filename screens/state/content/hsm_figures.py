@@ -110,7 +110,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
         return HsmFigures(hsm_id, mark, state, key_counts.get(hsm_id), users, sessions.get(hsm_id), keys_behind > 0)
 
     zones = sorted({*cluster.subnets, *(hsm.zone for hsm in cluster.hsms)})
-    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (not hsm.is_troubled, hsm.hsm_id))
+    hsms = sorted(map(figures, cluster.hsms), key=lambda hsm: (min(rank(hsm.mark), rank(Mark.PENDING)), hsm.hsm_id))
     zone_of = {hsm.hsm_id: hsm.zone for hsm in cluster.hsms}
     return {zone: [hsm for hsm in hsms if zone_of[hsm.hsm_id] == zone] for zone in zones}
 

@@ -116,9 +116,11 @@ def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list
     rows = list(zip(_location_labels(hops), hops, strict=True))
     visible_rows = rows
     if len(rows) >= room.height:
-        visible_rows = [(side, line) for side, line in rows if not line.passes or line.hop.kind in _ENDPOINTS]
-        if len(visible_rows) + 2 > room.height:
-            visible_rows = [(side, line) for side, line in visible_rows if not line.passes]
+        by_importance = sorted(
+            range(len(hops)), key=lambda index: (hops[index].passes, hops[index].hop.kind not in _ENDPOINTS)
+        )
+        count = max(room.height - 2, sum(not line.passes for line in hops))
+        visible_rows = [rows[index] for index in sorted(by_importance[:count])]
     head = [((text, TextRole.MUTED),) for text in ("", "Hop", "Resource", "Request ↓", "Reply ↑")]
     table: list[Sequence[Spans]] = [head]
     previous_side = ""
