@@ -212,7 +212,10 @@ def test_a_benchmark_counts_the_operations_of_its_session_key(
     handle = asking.ok("bench-key", kind=kind, size=size)["handle"]
     named = {"how": how, "handle": handle, "data": DATA[:32].hex(), "mechanism": {"name": name}, "seconds": 0.05}
     for threads in (1, 2):
-        speed = asking.ok("bench", **named, threads=threads)
+        for _ in range(40):  # on a busy machine, the time can be over before a thread gets its turn
+            speed = asking.ok("bench", **named, threads=threads)
+            if speed["count"] > 2:
+                break
         assert speed["count"] == len(speed["latencies"]) > 2
         assert speed["latencies"] == sorted(speed["latencies"])
         assert speed["seconds"] >= 0.05
