@@ -26,6 +26,7 @@ SCREENS = Path(signs.__file__).parents[2]
 TICKS = {mark.name for mark in Mark if mark.tone is Tone.GOOD}
 OWN_TICKS = {
     "the definition": ("state/verdicts/signs.py",),
+    "it takes ticks away": ("widgets/glyph.py",),
     "fields of forms, and checks of plans": (
         "forms/",
         "views/first_start/",
