@@ -78,8 +78,10 @@ def pytest_collection_modifyitems(config, items):
 def pytest_terminal_summary(terminalreporter, config):
     result = yield
     if _is_selecting(config):
-        files = sorted((config.rootpath / "tests").rglob("test_*.py"))
-        folders = Counter(file.parent.name for file in files if "extended" in _FILE_MARK.findall(file.read_text()))
+        tests = config.rootpath / "tests"
+        files = sorted(tests.rglob("test_*.py"))
+        extended = (file for file in files if "extended" in _FILE_MARK.findall(file.read_text()))
+        folders = Counter(file.relative_to(tests).parts[0] for file in extended)
         terminalreporter.section("left out")
         terminalreporter.line(f"{folders.total()} of {len(files)} files are extended; only their samples of laws ran:")
         terminalreporter.line(", ".join(f"{count} in {folder}" for folder, count in folders.most_common()))
