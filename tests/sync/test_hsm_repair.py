@@ -386,8 +386,8 @@ def degrade_after_a_late_copy(incident):
     degrade_with_a_sole_key(incident)
 
 
-def create_key_on_the_others(incident):
-    label = incident.cluster.create_key(incident.others[0], "cu_ops")
+def create_key_on_the_others(incident, owner="cu_ops"):
+    label = incident.cluster.create_key(incident.others[0], owner)
     for hsm_id in incident.cluster.hsms.keys() - {incident.faulty}:
         incident.cluster.hsms[hsm_id].keys[label] = incident.cluster.hsms[incident.others[0]].keys[label]
         incident.cluster.record(hsm_id)
@@ -421,6 +421,57 @@ def test_new_keys_hide_no_surplus_of_an_unhealthy_hsm_that_still_counts(incident
     create_key_on_the_others(incident)
     incident.sleep(2 * HOUR)
     incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_new_key_of_kms_hides_no_surplus_of_a_degraded_hsm_that_answers(beside_kms):
+    beside_kms.leave_sole_copy(KMS_KEY)
+    beside_kms.degrade()
+    beside_kms.sleep(20 * MINUTE)
+    create_key_on_the_others(beside_kms, "kmsuser")
+    beside_kms.sleep(2 * HOUR)
+    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_check_that_only_counts_the_keys_of_kms_clears_no_surplus(beside_kms):
+    beside_kms.leave_sole_copy(KMS_KEY)
+    beside_kms.sleep(5 * MINUTE)
+    beside_kms.die()
+    beside_kms.repair("--dry-run")
+    create_key_on_the_others(beside_kms, "kmsuser")
+    beside_kms.cluster.set_dead(beside_kms.faulty, is_dead=False)
+    beside_kms.sleep(2 * HOUR)
+    assert beside_kms.run("sync check orders").code == ExitCode.OK
+    beside_kms.die()
+    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+
+
+def create_a_batch(incident):
+    """The others count each key a minute later."""
+    for _ in range(3):
+        label = incident.cluster.create_key(incident.faulty, "cu_ops")
+        incident.sleep(MINUTE)
+        incident.cluster.repair(label)
+
+
+def test_the_lead_during_a_batch_of_new_keys_is_no_surplus():
+    with incident_with(is_late=False) as incident:
+        create_a_batch(incident)
+        incident.sleep(3 * HOUR)
+        incident.degrade()
+        incident.die()
+        incident.assert_repaired(incident.repair())
+
+
+@pytest.mark.parametrize(("age", "missed_keys"), [(HOUR, 1), (0, 2)])
+def test_a_batch_of_new_keys_hides_no_surplus(age, missed_keys):
+    with incident_with(is_late=False) as incident:
+        incident.cluster.create_key(incident.faulty, "cu_ops")
+        incident.sleep(age)
+        create_a_batch(incident)
+        for _ in range(missed_keys):
+            create_key_on_the_others(incident)
+        fall_silent(incident)
+        incident.assert_stopped(incident.repair(), "would destroy", bought=1)
 
 
 def test_a_new_user_hides_no_surplus_that_nobody_saw(incident):

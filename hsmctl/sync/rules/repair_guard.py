@@ -166,7 +166,7 @@ class RepairGuard:
 
     @property
     def may_have_stale_counts(self) -> bool:
-        """Whether a silent HSM may have gone on reporting after its failure, whose time AWS does not tell."""
+        """Whether a failed HSM may have gone on reporting after its failure, whose time AWS does not tell."""
         if self._last_count is None:
             return False
         is_counting = self.faulty.situation.now - self._last_count.at <= FRESH
@@ -216,14 +216,17 @@ class RepairGuard:
         return compare_unlisted(problems, samples, (self._hsm_id,), self._staying_ids, self.faulty.situation.now)
 
     @property
+    def _has_failed_with_unlisted_keys(self) -> bool:
+        return self.is_silent or (self.faulty.has_failed and not self.evidence.sees_every_key)
+
+    @property
     def _last_count(self) -> Sample | None:
-        """The last key count of a silent HSM."""
         samples = self.faulty.situation.key_counts.get(self._hsm_id)
-        return samples[-1] if samples and self.is_silent else None
+        return samples[-1] if samples and self._has_failed_with_unlisted_keys else None
 
     @cached_property
     def _counted_alone_at(self) -> datetime | None:
-        """The time of a silent HSM's last count, if no HSM that stays was counted then."""
+        """The time of a failed HSM's last count, if no HSM that stays was counted then."""
         counts = self.faulty.situation.key_counts
         if self._last_count is None:
             return None
@@ -239,11 +242,12 @@ class RepairGuard:
 
     @cached_property
     def _earlier_comparison(self) -> LastCounts:
-        """What an earlier repair has found, unless the HSM's count has changed or it was in sync since."""
+        """What an earlier repair has found, unless the HSM's count has changed or a listing of all keys has passed."""
         if self._last_count is None:
             return LastCounts()
         observations = self.faulty.situation.observations
-        newest = noted_counts(observations, self._hsm_id, self.faulty.situation.in_sync_at(self._hsm_id))
+        cleared_at = self.faulty.situation.in_sync_at(self._hsm_id) if self._owners is None else NEVER
+        newest = noted_counts(observations, self._hsm_id, cleared_at)
         if newest.own_keys == self._last_count.value:
             return newest
         if self._counted_alone_at or self.are_counts_merged:
@@ -270,20 +274,28 @@ class RepairGuard:
         """Return the HSM's surplus before the others grew without it, which can have made up for that.
 
         Their first rise after its last change may be the copy of its last key, so the second is looked at too. A later
-        lead would come from deletions that it has missed.
+        lead would come from deletions that it has missed. During a batch of new keys, the HSM that is counted last
+        leads all the time, so a lead that the others close exactly must be older than the batch.
         """
-        own_changes = (new.at for old, new in pairwise(samples.get(self._hsm_id, ())) if new.value != old.value)
+        own_samples = samples.get(self._hsm_id)
+        if not own_samples:
+            return 0
+        own_changes = [new.at for old, new in pairwise(own_samples) if new.value != old.value]
         since = max(max(own_changes, default=NEVER), self.faulty.situation.in_sync_at(self._hsm_id))
-        moments: set[datetime] = set()
+        periods: set[tuple[datetime, datetime]] = set()
         for values in filter(None, map(samples.get, self._staying_ids)):
-            rises = (new.at for old, new in pairwise(values) if new.value > old.value and old.at >= since)
-            moments.update([*rises, values[-1].at][:2])
+            rises = (new for old, new in pairwise(values) if new.value > old.value and old.at >= since)
+            for end in [*rises, values[-1]][:2]:
+                start = end.at - _COPY_LAG
+                if end.value == own_samples[-1].value:
+                    start = _before_batch(start, own_changes)
+                periods.add((start, end.at))
 
         def surplus_before(moment: datetime) -> int:
             earlier = {hsm_id: [each for each in values if each.at < moment] for hsm_id, values in samples.items()}
             return self._compare(earlier, ()).surplus.get(self._hsm_id, 0)
 
-        return max((min(surplus_before(moment), surplus_before(moment - _COPY_LAG)) for moment in moments), default=0)
+        return max((min(map(surplus_before, period)) for period in periods), default=0)
 
     @property
     def _has_unexplained_count(self) -> bool:
@@ -308,7 +320,7 @@ class RepairGuard:
 
     def _why_not_compared(self) -> str:
         """Return why the counts say nothing about the keys that were not listed on the HSM."""
-        if self.are_counts_merged and (self.is_silent or not self.evidence.sees_every_key):
+        if self.are_counts_merged and self._has_failed_with_unlisted_keys:
             return f"CloudWatch has merged the old counts, and they changed around the failure of {self._hsm_id}"
         if self._counted_alone_at and self._staying_ids and not self._has_stand_in(self._counted_alone_at):
             return self._totals.doubt
@@ -375,6 +387,14 @@ class RepairGuard:
             yield f"The keys of KMS can only be counted. {self._hsm_id} has no more of them than the others."
         elif usual_limit:
             yield usual_limit
+
+
+def _before_batch(moment: datetime, changes: Sequence[datetime]) -> datetime:
+    """Return a time before the unbroken series of changes that lasts until this moment; the moment if none does."""
+    for change in reversed(changes):
+        if change >= moment:
+            moment = min(moment, change - _COPY_LAG)
+    return moment
 
 
 def _negated(samples: Samples) -> Samples:
