@@ -33,7 +33,9 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
     follower = Follower(lab, (*CHECKS, *(scene.check for scene in scenes if scene.check)), side)
     follower.follow(scenes[0].opening)
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
-    assert sum(" hsm add " in step or " --repair " in step for step in follower.steps) <= 1, follower.transcript
+    assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
+    assert sum(" --repair " in step for step in follower.steps) <= 1, follower.transcript
+    assert follower.transcript.count("calling CreateHsm") <= 1, follower.transcript
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
