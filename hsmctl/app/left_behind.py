@@ -219,7 +219,7 @@ class _Leftovers:
 
     @property
     def _reason(self) -> str:
-        """The reason for an option that cannot cost a key. A key that is left behind may have come into use."""
+        """The reason for an option that cannot cost a key. KMS waits before it deletes one; an HSM does not."""
         return f"left by operation {self.operation.operation_id}"
 
     def _cluster(self, record: StepRecord) -> LeftBehind:
@@ -297,7 +297,7 @@ class _Leftovers:
     def _kms_key(self, record: StepRecord) -> LeftBehind:
         cost = "billed by the month"
         if name := record.found.get("kms_key_id"):
-            remove = self._command("kms key delete", name, options={"--now": Blank("REASON")})
+            remove = self._command("kms key delete", name, options={"--now": self._reason})
             return LeftBehind(kind="kms-key", says=f"KMS key {name}", cost=cost, remove=remove)
         return LeftBehind(kind="kms-key", says="a new KMS key", cost=cost, check=self._command("kms key list"))
 

@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.kms.rules.actions import KmsAction
 from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.status import RegionReader
 from hsmctl.status.unfinished import UnfinishedWorkFinder
@@ -155,6 +156,18 @@ def test_the_key_and_files_of_an_abandoned_integration_are_removed_as_printed(tm
         remove_as_printed(world.run, left)
         assert world.host.files == BARE
         assert "web-ec" not in world.do("key list").out
+
+
+def test_the_deletion_of_an_abandoned_kms_key_needs_no_editing():
+    world = World()
+    steps = (Step(action=KmsAction.CREATE_KMS_KEY, says="create"), Step(action=KmsAction.CHECK_KMS_KEY, says="check"))
+    plan = Plan(title="create", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=None, steps=steps)
+    world.journal.append("operation-started", {"operation": BEGUN, "plan": plan})
+    world.journal.append("step-started", {"operation": BEGUN, "number": 1, "before": {}})
+    world.journal.append("step-done", {"operation": BEGUN, "number": 1, "found": {"kms_key_id": "key-1"}})
+    ran = hsmctl(world, "operation", "abandon", BEGUN, "--reason", "r", "-o", "json")
+    (left,) = ran.document["data"]["left_behind"]
+    assert left["remove"].startswith(f"hsmctl kms key delete key-1 --now 'left by operation {BEGUN}'")
 
 
 def test_a_sync_check_advises_no_new_hsm_beside_an_interrupted_operation():

@@ -12,7 +12,7 @@ PASTED_LATE = ("hsm remove", "hsm replace", "cluster scale", "operation resume")
 NOT_PASTED = {
     "key delete": "it takes only the named key, after its quarantine; --now is never printed with a reason",
     "user delete": "it takes only the named user, and lists the keys again to refuse one who owns any",
-    "kms key delete": "it takes only the named key, if disabled and unused, and KMS waits at least 7 days",
+    "kms key delete": "it takes only the named key, if unused, and KMS waits at least 7 days",
     "kms store delete": "it is refused while the key store has a key, and has no override",
     "cluster delete": "it is refused while the cluster has an HSM, and its backups stay",
     "backup delete": "a backup gains no key, and can be undeleted for 7 days",
