@@ -222,8 +222,11 @@ class FormAnswer:
     """The result to show instead of `lines`; None if the command has no summary."""
 
 
-def command_arguments(form: Form, filled: FieldValues) -> tuple[str, ...]:
+def command_arguments(form: Form, filled: FieldValues, break_glass: str = "") -> tuple[str, ...]:
     """Return the arguments that follow the verb. A value is never read as an option.
+
+    Args:
+        break_glass: The reason that was given to `:arm` in a protected context.
 
     Raises:
         UsageError: a required value is missing.
@@ -234,13 +237,15 @@ def command_arguments(form: Form, filled: FieldValues) -> tuple[str, ...]:
     options = [
         word for field in form.fields if field.option for word in _option_words(field, filled.get(field.name, ()))
     ]
+    if form.changes and break_glass:
+        options += _option_words(Field(name="break_glass", label="", option="--break-glass"), [break_glass])
     values = [value for field in form.fields if not field.option for value in filled.get(field.name, ()) if value]
     if any(value.startswith("-") for value in values):
         return (*options, "--", *values)
     return (*values, *options)
 
 
-def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> str:
+def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = (), break_glass: str = "") -> str:
     """Return the form's command as a line for a shell, with placeholders for missing required values.
 
     Args:
@@ -248,7 +253,9 @@ def command_line(form: Form, filled: FieldValues, begin: Sequence[str] = ()) -> 
     """
     placeholders = {field.name: (_placeholder(field),) for field in form.fields if field.required}
     entered = {name: values for name, values in filled.items() if any(values)}
-    return shlex.join(("hsmctl", *begin, *form.path, *command_arguments(form, {**placeholders, **entered})))
+    return shlex.join(
+        ("hsmctl", *begin, *form.path, *command_arguments(form, {**placeholders, **entered}, break_glass))
+    )
 
 
 def _placeholder(field: Field) -> str:

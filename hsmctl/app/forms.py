@@ -8,7 +8,7 @@ because the UI asks for confirmation itself. Standard input is never read.
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from dataclasses import field as attribute
 from datetime import datetime
@@ -142,7 +142,7 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     session.connection = session.without_context = connection
     session.hand_over = plans.append
     session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
-    arguments = [*(_break_glass_option(connection, form)), *command_arguments(form, filled)]
+    arguments = list(command_arguments(form, filled, connection.break_glass))
     try:
         with command.make_context(" ".join(("hsmctl", *form.path)), arguments, obj=session) as context:
             code = int(command.invoke(context) or 0)
@@ -172,12 +172,6 @@ def _result_summary(form: Form, output: _FormOutput) -> ResultSummary | None:
     if summary is None:
         return None
     return replace(summary, notes=(*summary.notes, *output.remarks))
-
-
-def _break_glass_option(connection: Connection, form: Form) -> Iterator[str]:
-    """Yield --break-glass with the reason given to `:arm`; without it, the command would clear the reason."""
-    if form.changes and connection.break_glass:
-        yield f"--break-glass={connection.break_glass}"
 
 
 def _find_command(path: Sequence[str]) -> Verb:

@@ -356,7 +356,7 @@ class _FormRun:
                 self._run_command,
                 layout=layout,
                 typed=typed,
-                begin=context_options(self.session.connection.context),
+                line_for=self._shell_line,
                 about=self.about,
                 where=self._target_names(initial_form),
                 at_once=at_once,
@@ -400,7 +400,6 @@ class _FormRun:
             values: The values from which the plan was made, and with which its window can make it again.
             fields: The fields that the form has shown; empty if it was skipped.
         """
-        equivalent_shell_line = shell_line(self.form, values, context_options(self.session.connection.context))
         verb = " ".join(self.form.path)
         plan_again = partial(self._plan_again, values)
 
@@ -415,7 +414,7 @@ class _FormRun:
                 self.screen,
                 self.window,
                 plan_again,
-                equivalent_shell_line,
+                self._shell_line(values),
                 verb=verb,
                 made=plan,
                 fields=fields,
@@ -480,6 +479,10 @@ class _FormRun:
             rows=screen.table.rows.items,
             listed={kind: screen.arguments(kind) for kind in LISTED if kind in kinds},
         )
+
+    def _shell_line(self, values: FieldValues) -> str:
+        connection = self.session.connection
+        return shell_line(self.form, values, context_options(connection.context), connection.break_glass)
 
     def _run_command(self, values: FieldValues) -> FormAnswer:
         from hsmctl.app import forms

@@ -84,7 +84,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         *,
         layout: Layout | None = None,
         typed: FieldValues | None = None,
-        begin: Sequence[str] = (),
+        line_for: Callable[[FieldValues], str] | None = None,
         about: Sequence[Spans] = (),
         where: str = "",
         at_once: bool = False,
@@ -100,7 +100,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             run: Runs the command with the form's values, on a thread.
             layout: Returns the form for the current values; by default the form never changes.
             typed: Initial values that the user has typed.
-            begin: The global options that come before the noun in the shell command.
+            line_for: Returns the shell command for some values; by default it names no context.
             about: Lines that are shown above the fields.
             where: The cluster or token, for the title.
             at_once: Whether to run the command without waiting for a key.
@@ -111,7 +111,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         super().__init__()
         self._form = form
         self._run = run
-        self._context_options = begin
+        self._line_for = line_for or partial(shell_line, form)
         self._about = tuple(about)
         self._initial_error = refused
         self._allowed = allowed
@@ -228,6 +228,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             if self._allowed and not await self._allowed():
                 self._show_message(Mark.ATTENTION, "Changes are not allowed; nothing was changed")
                 return
+            self._show_line(self._line_for(self._shown_values))  # changes may have been allowed for a new reason
             if self._form.plans:
                 self._show_message(Mark.PENDING, "Making the plan")
             else:
@@ -320,13 +321,13 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             self._shown_texts = self._fields.texts
         try:
             self._shown_values = self._fields.values
-            line = shell_line(self._form, self._shown_values, self._context_options)
+            line = self._line_for(self._shown_values)
         except UsageError as error:
             line = str(error)
-        if self._note:
-            self._show_line(((self._note, TextRole.MUTED),))
-        else:
-            self._show_line((("$ ", TextRole.MUTED), (line, TextRole.ACCENT)))
+        self._show_line(line)
 
-    def _show_line(self, spans: Spans) -> None:
+    def _show_line(self, line: str) -> None:
+        spans: Spans = (("$ ", TextRole.MUTED), (line, TextRole.ACCENT))
+        if self._note:
+            spans = ((self._note, TextRole.MUTED),)
         self._line.draw(lambda room: wrap_spans(spans, room.width))

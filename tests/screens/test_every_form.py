@@ -1,16 +1,17 @@
 """A form runs the command line that it shows, guesses nothing, and hides no field that is needed."""
 
 import shlex
+import threading
 from dataclasses import replace
 from importlib import import_module
 
 import pytest
 from click.exceptions import Exit
-from support.screens.stage import Stage, opened
+from support.screens.stage import PATIENCE, Stage, opened
 from support.world import CLUSTER, World, aes, aws_context, made_keys, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import Field, Form, FormAnswer, prepare_initial_form
+from hsmctl.app.form_fields import Field, Form, FormAnswer, command_arguments, prepare_initial_form
 from hsmctl.app.root import MODULES
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -153,6 +154,35 @@ def test_no_form_guesses_what_its_command_requires():
 def test_the_command_line_names_the_region_in_use():
     context = replace(aws_context(), name="prod", profile=None, region="eu-west-1")
     assert context_options(context) == ("-c", "prod", "--region", "eu-west-1")
+
+
+async def test_the_command_line_has_the_reason_for_changing_a_protected_context(monkeypatch):
+    ran = []
+    may_end = threading.Event()
+
+    def record(_, __, arguments, **___):
+        ran.extend(arguments)
+        may_end.wait(PATIENCE)
+        raise Exit
+
+    monkeypatch.setattr(Verb, "make_context", record)
+    async with opened(context=replace(aws_context(), name="prod", protect=True)) as stage:
+        stage.app.session.arming.arm("first")
+        await stage.press("K")
+        await stage.enter("generate")
+        await stage.sees("--break-glass first")
+        stage.app.session.arming.disarm()
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("Allow changes")
+        await stage.pilot.press(*"-b c", "enter")
+        await stage.until(lambda: ran, "the run")
+        await stage.sees("--break-glass=-b")
+        assert shown_words(stage)[-len(ran) :] == ran
+        may_end.set()
+
+
+def test_a_command_that_changes_nothing_gets_no_reason():
+    assert command_arguments(forms.form(("key", "list")), {}, "an outage") == ()
 
 
 async def test_the_type_of_plain_bytes_comes_out_of_advanced(tmp_path):

@@ -45,7 +45,7 @@ def test_from_an_empty_region_to_a_signature(terminal):
     terminal.press("+")
     terminal.sees("Label +aes-data")
     terminal.press("C-u", "signer", "Enter", "Right", "Right", "Right")
-    terminal.sees("key generate ec .*--label signer")
+    terminal.sees("key generate ec ", "--label signer")
     terminal.press("C-j")
     terminal.sees("on every HSM", "esc closes")
     terminal.press("Escape")

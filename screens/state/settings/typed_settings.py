@@ -51,14 +51,15 @@ def client_entry(address: str, source: str, *, sudo: bool) -> dict[str, Any]:
     return entry
 
 
-def shell_line(form: Form, values: FieldValues, begin: Sequence[str]) -> str:
+def shell_line(form: Form, values: FieldValues, begin: Sequence[str] = (), break_glass: str = "") -> str:
     """Return the shell line that does the same as the form, with `config set` first if settings were typed.
 
     Args:
         begin: The global options that follow `hsmctl`.
     """
     secret_names = {field.name for field in form.fields if field.secret}
-    line = command_line(form, {name: texts for name, texts in values.items() if name not in secret_names}, begin)
+    public_values = {name: texts for name, texts in values.items() if name not in secret_names}
+    line = command_line(form, public_values, begin, break_glass)
     settings: dict[str, Any] = {}
     # A host's name is part of each of its keys, so it is set by itself only if there is no other key.
     if host := _typed_host(values):
