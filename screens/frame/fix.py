@@ -9,7 +9,7 @@ clipboard.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -27,7 +27,7 @@ from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.setting_advice import SET, adds_client_host
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.screens.widgets.window import TextWindow
+from hsmctl.screens.widgets.window import StepWindow, TextWindow
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 
 if TYPE_CHECKING:
@@ -67,6 +67,8 @@ class FixAction(NamedTuple):
     """What is shown above a step that must be taken outside the UI."""
     client: str = ""
     """The client to select on the screen that it opens."""
+    is_read_first: bool = False
+    """Whether `says` is shown before `line` runs. The words before a command often set a condition for it."""
 
 
 def fix_action(fix: Fix) -> FixAction | None:
@@ -81,6 +83,8 @@ def fix_action(fix: Fix) -> FixAction | None:
     if not isinstance(suggested, Command):
         return FixAction("Copy the command", copied=text, says=says)
     action = _command_action(suggested, fix.title)
+    if suggested.verb != SET and not (fix.command or fix.says).startswith(text):
+        action = action._replace(title="Show the step", is_read_first=True)
     return action._replace(copied=text, says=says)
 
 
@@ -111,8 +115,8 @@ def _command_action(suggested: Command, title: str) -> FixAction:
 
 
 def step_action(fix: Fix) -> FixAction:
-    """Return what `f` does with any fix. One without a command is only shown."""
-    return fix_action(fix) or FixAction("Show the step", says=str(fix))
+    """Return what `f` does with any fix. Plain text is copied whole, because it can be a command such as `chmod`."""
+    return fix_action(fix) or FixAction("Show the step", copied=str(fix), says=str(fix))
 
 
 def problem_action(problem: Problem) -> FixAction | None:
@@ -175,7 +179,10 @@ async def open_fix(screen: DataScreen, runner: CommandRunner, action: FixAction)
         command, arguments = read_line(action.line, screen.commands, screen)
     if command:
         refusal = why_refused(command, screen)
-    if command in (commands.HOLD, commands.RELEASE) and not refusal:
+    if command and action.is_read_first and not refusal:
+        proceed = partial(screen.call_later, open_fix, screen, runner, action._replace(is_read_first=False))
+        _show_and_copy(screen, action, "", proceed)
+    elif command in (commands.HOLD, commands.RELEASE) and not refusal:
         from hsmctl.screens.frame.hold import ask_to_hold, ask_to_release
 
         if command is commands.HOLD:
@@ -210,16 +217,21 @@ async def _ask_setting(screen: DataScreen, action: FixAction) -> None:
         screen.hsmctl_app.look_anew()
 
 
-def _show_and_copy(screen: DataScreen, action: FixAction, refusal: str) -> None:
-    """Show a step that must be taken outside the UI, and copy its command. `refusal` says why it cannot run here."""
+def _show_and_copy(
+    screen: DataScreen, action: FixAction, refusal: str, proceed: Callable[[], object] | None = None
+) -> None:
+    """Show a step and copy its command. `refusal` says why that cannot run here; `proceed` opens one that can."""
     text_to_copy = screen.runnable(action.copied)
     explanation = screen.runnable(action.says)
     lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (explanation, refusal) if text]
     if text_to_copy not in explanation:
         lines.append(((text_to_copy, TextRole.ACCENT),))
-    screen.app.push_screen(TextWindow("Next step", lines, text_to_copy or explanation))
+    if proceed:
+        screen.app.push_screen(StepWindow("Next step", lines, text_to_copy, proceed))
+    else:
+        screen.app.push_screen(TextWindow("Next step", lines, text_to_copy or explanation))
     if text_to_copy:
-        copy_text(screen.app, text_to_copy, shown_as="the command")
+        copy_text(screen.app, text_to_copy, shown_as="the step" if text_to_copy == explanation else "the command")
 
 
 def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -> None:

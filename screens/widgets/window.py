@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import ClassVar, TypeVar
 
 from textual.app import ComposeResult
@@ -135,3 +135,22 @@ class TextWindow(ReadingWindow):
         """Copy the id."""
         if self._subject:
             copy_text(self.app, self._subject)
+
+
+class StepWindow(TextWindow):
+    """Advice that must be read before its command is opened."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("ctrl+j", "proceed", "open the command", show=False)]
+
+    def __init__(self, title: str, lines: Sequence[Spans], command: str, proceed: Callable[[], object]) -> None:
+        super().__init__(title, lines, command)
+        self._proceed = proceed
+
+    def on_mount(self) -> None:
+        """Name the keys."""
+        self.query_one(VerticalScroll).border_subtitle = "^j opens the command · y copies · esc closes"
+
+    def action_proceed(self) -> None:
+        """Close the window and open the command."""
+        self.dismiss(None)
+        self._proceed()

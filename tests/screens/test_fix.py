@@ -17,10 +17,10 @@ from hsmctl.base.command import AwsCommand, LiteralAwsCommand, join_text
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.frame.fix import fix_action, step_action
+from hsmctl.screens.frame.fix import fix_action, open_fix, step_action
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
 from hsmctl.screens.state.commands.command_list import NOUNS
-from hsmctl.screens.widgets.window import TextWindow
+from hsmctl.screens.widgets.window import StepWindow, TextWindow
 
 pytestmark = pytest.mark.extended
 
@@ -108,13 +108,36 @@ ALLOW = AwsCommand("ec2 authorize-security-group-ingress")
         ("id=$(" + ALLOW + ") && " + ALLOW + "  # a caution", "", f"id=$({ALLOW}) && {ALLOW}  # a caution"),
         (ADD_CLIENT, "client add", "hsmctl config set clients.NAME.host HOST"),
         (LiteralAwsCommand("ec2 create-nat-gateway help"), "", "aws ec2 create-nat-gateway help"),
-        ("ask AWS Support", "", ""),
+        ("chmod 600 pin", "", "chmod 600 pin"),
     ],
 )
 def test_only_the_command_of_a_sentence_is_opened_or_copied(advice, line, copied) -> None:
     action = step_action(Fix.from_hint(advice))
     assert action.line == line
     assert action.copied == copied
+
+
+async def test_the_condition_of_a_command_is_read_before_its_form_opens() -> None:
+    action = step_action(Fix.from_hint("correct the PIN, then run " + parsed("login reset bob")))
+    async with opened() as stage:
+        stage.app.session.arming.arm()
+        screen = stage.app.current_screen
+        await open_fix(screen, screen.runner, action)
+        await stage.sees("Correct the PIN, then run", "^j opens the command")
+        await stage.pilot.press("ctrl+j")
+        await stage.sees("$ hsmctl --lab login reset bob")
+
+
+@pytest.mark.parametrize(
+    "fix",
+    [
+        Fix(says="it is locked", command=parsed("user unlock bob")),
+        Fix(says=parsed("user unlock bob") + ", then wait"),
+        Fix(says="add a host: " + ADD_CLIENT),
+    ],
+)
+def test_a_command_without_a_condition_opens_at_once(fix) -> None:
+    assert not step_action(fix).is_read_first
 
 
 def test_a_command_that_was_stored_as_text_is_copied() -> None:
@@ -153,7 +176,10 @@ async def _check_fix(stage, advice, performed) -> None:
     app.copy_to_clipboard("")
     await screen.action_fix()
     await stage.until(lambda: performed or app.screen is not screen, advice)
-    if isinstance(app.screen, TextWindow) and app.clipboard:
+    if isinstance(app.screen, StepWindow):
+        await stage.pilot.press("ctrl+j")
+        await stage.until(lambda: performed, advice)
+    elif isinstance(app.screen, TextWindow) and screen.selected_fix.shell_line:
         assert app.clipboard in advice
         await asyncio.to_thread(subprocess.run, ["sh", "-nc", app.clipboard], check=True)
         assert app.clipboard.count(" && ") == advice.count(" && ")

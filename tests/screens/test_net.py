@@ -15,6 +15,7 @@ from support.world import World, lab_context
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.fix import Fix
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer
@@ -66,6 +67,16 @@ async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -
         await stage.sees_line(" Next ", "aws ec2")
         await stage.press("f")
         assert stage.app.clipboard.startswith("aws ")
+
+
+async def test_prose_is_shown_but_not_copied(monkeypatch) -> None:
+    _, connection, _ = prepared("same-vpc")
+    async with staged(connection) as stage:
+        await stage.press("n")
+        monkeypatch.setattr(type(stage.app.current_screen), "selected_fix", Fix(says="ask the network's owner"))
+        await stage.press("f")
+        await stage.sees("Ask the network's owner")
+        assert not stage.app.clipboard
 
 
 async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:

@@ -21,15 +21,13 @@ from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusT
 pytestmark = pytest.mark.extended
 
 
-async def test_a_step_outside_the_ui_is_shown_and_copied_on_request(tmp_path):
+async def test_a_step_outside_the_ui_is_shown_and_copied(tmp_path):
     world = healthy()
     world.estate.keys = dict.fromkeys(world.estate.keys, (1e6,) * 20)
     async with staged(world.hsmctl(world.context, folder=tmp_path), start_on="overview", every=NEVER) as stage:
         await stage.sees("Show the step")
         await stage.press("f")
         await stage.sees("Next step", "This limit cannot be raised")
-        assert not stage.app.clipboard
-        await stage.press("y")
         assert stage.app.clipboard.startswith("this limit cannot be raised")
 
 

@@ -395,6 +395,8 @@ class NetScreen(ClusterBaseScreen):
         selected = self.matrix.current
         if fix := self.selected_fix:
             action = step_action(fix)
+            if not fix.shell_line:  # here the operator expects to paste a command
+                action = action._replace(copied="")
             if action.line == self.noun:  # this screen is open already, so the command's options matter
                 action = action._replace(line=form_line(commands_in(action.copied)[0]))
             says = action.says or self._reachability.more_fixes(action.copied)
