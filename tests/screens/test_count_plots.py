@@ -91,3 +91,10 @@ async def test_every_hsm_has_a_plot_where_there_is_room(count, size, plots):
     async with staged(world.hsmctl(), size, start_on="overview", every=NEVER) as stage:
         await stage.sees("HEALTHY", "Recent events")
         await stage.until(lambda: len(re.findall("·[▁-█]{3}", stage.text)) == plots, f"{plots} plots")
+
+
+@pytest.mark.parametrize(("late", "coloured"), [(1, [10]), (6, [])])
+def test_a_gap_stays_open_while_the_value_of_the_fuller_hsm_is_only_late(late, coloured):
+    plots = CountPlots({"full": minutes([9] * (10 - late) + [None] * late), "short": minutes([8] * 10)}, NOW)
+    (line,) = plots.gap_lines("short", 60, 1, TextRole.BAD)
+    assert [len(part) for part, role in line if role is TextRole.BAD] == coloured

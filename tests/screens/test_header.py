@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import suppress
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from support.model.cloud import Killed
@@ -10,14 +11,27 @@ from support.model.timeline import MINUTE
 from support.routine.jobs import JOBS
 from support.screens.operation_world import BEGUN, OTHER, with_operation
 from support.screens.stage import NEVER, opened, staged
-from support.world import CLUSTER, NOW, World, three_hsms
+from support.world import CLUSTER, HSMS, NOW, MemoryJournal, World, lab_context, three_hsms
+from textual.geometry import Size
 
 from hsmctl.aws.cluster import ClusterState, HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.command import Command
+from hsmctl.base.evidence import Ok
+from hsmctl.base.marks import Mark
+from hsmctl.base.settings import ContextKind
 from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
+from hsmctl.screens.frame.problem_panel import problem_keys
+from hsmctl.screens.state.content.hsm_figures import figures_by_zone
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_problems import all_problems
 from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.words.problem_count import needing_attention
+from hsmctl.screens.views.fleet.panels import FleetPanels
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
+from hsmctl.sync.rules.repair_list import Repair, RepairRow
 
 pytestmark = pytest.mark.extended
 
@@ -135,3 +149,96 @@ async def test_changing_a_password_is_in_a_narrow_footer_and_is_found_as_rotatin
         await stage.pilot.press("a", *"rotate")
         await stage.misses("Unlock")
         await stage.sees("Change password")
+
+
+async def started(world):
+    session = ContextSession(world.hsmctl(replace(lab_context(), kind=ContextKind.AWS)), lambda _: None)
+    await refresh(session)
+    return session
+
+
+@pytest.mark.parametrize(("minutes", "says"), [(3, "1 problem: counts differ"), (30, "1 problem: keys")])
+async def test_a_young_gap_is_a_problem_even_on_a_new_hsm(minutes, says):
+    world = World()
+    world.trail.events.append(
+        CloudTrailEvent(event_id="1", at=NOW, name="CreateHsm", service="cloudhsm", who="", mentions={HSMS[0]})
+    )
+    world.estate.keys = dict.fromkeys(HSMS, [5] * minutes) | {HSMS[0]: [5] * (minutes - 3) + [4] * 3}
+    fleet = (await started(world)).fleet
+    assert cluster_verdict(fleet.cluster(CLUSTER), fleet) == (Mark.PENDING, "changing", says)
+
+
+async def test_a_cluster_that_nobody_initializes_is_no_work_in_progress():
+    world = World()
+    world.plane.held[CLUSTER] = replace(three_hsms(), state=ClusterState.UNINITIALIZED, hsms=three_hsms().hsms[:1])
+    problems = needing_attention(all_problems((await started(world)).fleet))
+    assert [problem.brief for problem in problems] == ["uninitialized"]
+
+
+def pending(**fields):
+    return Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.PENDING, brief="", says="", **fields)
+
+
+def repair_at(current, verb, **fields):
+    due = NextStep(StepAction.REPLACE, "A step", "", Command(verb, cluster=CLUSTER), due=True)
+    rows = (RepairRow("A step", False),) * 7
+    return Remedy(repair=Repair(subject="kek", faulty_ids=HSMS[:1], rows=rows, current=current, due=due, **fields))
+
+
+@pytest.mark.parametrize("problem", [pending(cause=Cause.COPYING), pending(remedy=repair_at(6, "sync check"))])
+def test_a_key_counts_until_it_was_seen_on_every_hsm(problem):
+    assert needing_attention([problem]) == [problem]
+
+
+@pytest.mark.parametrize(
+    ("verb", "is_running", "is_counted"),
+    [("hsm replace", True, False), ("hsm replace", False, True), ("hsm add", True, True)],
+)
+def test_only_the_header_counts_the_steps_of_a_running_replacement(verb, is_running, is_counted):
+    line = problem_keys(pending(remedy=repair_at(3, verb, is_running=is_running)), 80)
+    assert any("Step 4 of 7" in text for text, _ in line) is is_counted
+
+
+async def test_the_worst_hsm_of_a_card_is_first():
+    fleet = (await started(World())).fleet
+    cluster = replace(three_hsms(), hsms=tuple(replace(hsm, zone="a") for hsm in three_hsms().hsms))
+    unknown = replace(pending(hsms=HSMS), severity=StatusSeverity.UNKNOWN)
+    critical = replace(pending(hsms=(max(HSMS),)), severity=StatusSeverity.CRITICAL)
+    fleet = fleet._replace(problems={CLUSTER: (critical, unknown)})
+    assert figures_by_zone(cluster, fleet)["a"][0].hsm_id == max(HSMS)
+
+
+async def test_listing_a_cluster_that_stays_too_small_does_not_read_the_journal():
+    class CountingJournal(MemoryJournal):
+        reads = 0
+
+        def summary(self):
+            self.reads += 1
+            return super().summary()
+
+    world = World(journal=CountingJournal())
+    world.plane.held[CLUSTER] = replace(three_hsms(), hsms=three_hsms().hsms[:1])
+    session = await started(world)
+    world.journal.reads = 0
+    await session.look()
+    assert world.journal.reads == 0
+
+
+def test_an_open_ui_sees_that_an_activation_has_died(tmp_path):
+    world = JOB_BY_NAME[NEW_CLUSTER].prepare(tmp_path)
+    session = ContextSession(colleague(world), lambda _: None)
+    with asyncio.Runner() as runner:
+        interrupt_before_activation(world, lambda: runner.run(refresh(session)))
+        assert session.running
+        runner.run(session.read_unfinished())
+        assert not session.running
+        runner.run(session.look())
+    assert cluster_verdict(session.fleet.cluster("staging"), session.fleet).word == "unsafe"
+
+
+async def test_the_peak_of_15_minutes_leaves_out_what_was_read_for_the_plots():
+    session = await started(World())
+    samples = [Sample(NOW - timedelta(minutes=40), 2000), Sample(NOW, 7)]
+    session.share(session.fleet.cluster(CLUSTER), session.epoch, sessions=Ok(dict.fromkeys(HSMS, samples)))
+    lines = FleetPanels(session.fleet.clusters, session.fleet, NOW).lines(Size(200, 40))
+    assert f"{HSMS[0]}      7" in "".join(text for line in lines for text, _ in line)

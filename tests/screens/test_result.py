@@ -131,3 +131,12 @@ async def test_a_pem_is_shown_below_its_facts_and_copied_alone() -> None:
         await stage.sees("Format", "-----BEGIN PUBLIC KEY-----")
         await stage.pilot.press("y")
         assert stage.app.clipboard == PEM
+
+
+def test_a_narrow_strip_keeps_the_id_at_the_start_of_a_title() -> None:
+    title = "replace hsm-abcdefghijk of payments because it lacks the key pin-block-004"
+    steps = (Step(action="a", says="wait", usual=timedelta(minutes=6)),)
+    plan = Plan(title=title, region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps)
+    run = RunningChange(plan=plan, began=NOW, operation_id="01KAT", number=1, step_began=NOW)
+    (line,) = strip_lines([run], [], NOW, 80)
+    assert "Replace hsm-abcdefghijk of" in "".join(text for text, _ in line)

@@ -53,6 +53,7 @@ def judge_state(cluster: Cluster) -> Problem:
     if state.awaits_activation:
         return replace(
             finding,
+            may_last=state is ClusterState.UNINITIALIZED,
             remedy=Remedy(
                 suggestion=Fix(
                     command=Command("cluster init run", cluster=cluster.cluster_id),

@@ -211,6 +211,8 @@ class Problem:
     """The time of the evidence; None if it was read just now."""
     says_age: bool = False
     """Whether `says` tells how old the evidence is."""
+    may_last: bool = False
+    """Whether it is pending although no known work will end it."""
     measurement: Measurement = Measurement()
     path: PathFault = PathFault()
     sync_finding: SyncFinding | None = None

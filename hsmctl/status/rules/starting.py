@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import BackupState, HsmState
+from hsmctl.aws.cluster import BackupState, ClusterState, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
@@ -57,7 +57,8 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
         lacks_hsms = problem.cause is Cause.TOO_FEW and problem.topic is StatusTopic.HSM
         if ids_without_metrics and ids_without_metrics <= facts.new_hsms:
             says = f"{some_hsms(sorted(facts.new_hsms))} just joined; health and counts are not known yet"
-            if problem.cause is Cause.NOT_SEEN and _have_counts(ids_without_metrics, problem.about, facts):
+            counts_differ = problem.cause is Cause.NOT_SEEN and _have_counts(ids_without_metrics, problem.about, facts)
+            if counts_differ:
                 says = problem.says
             yield Problem(
                 topic=problem.topic,
@@ -68,6 +69,7 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
                 about=problem.about,
                 hsms=problem.hsms,
                 grade=None,
+                may_last=counts_differ,
                 remedy=Remedy(
                     suggestion=Fix(command=Command("status", cluster=cluster_id), says="check again in 5 minutes")
                 ),
@@ -91,16 +93,18 @@ def allow_time_to_activate(
     The sentence still names the risk of a takeover, and monitors still report it.
     """
     for problem in problems:
-        is_unactivated = (
-            problem.topic is StatusTopic.STATE and problem.cluster and problem.cluster.state.awaits_activation
-        )
-        if is_unactivated and planned and will_activate(planned):
-            is_overdue = now - (planned.operation.updated_at or now) > _LONGEST_EXPOSURE
-            yield (
-                problem if is_overdue else _as_planned(problem, planned, f"{problem.says.rstrip('.')}; {planned.says}")
-            )
+        is_state = problem.topic is StatusTopic.STATE
+        if is_state and problem.cluster and planned and _explains_state(planned, problem.cluster.state, now):
+            yield _as_planned(problem, planned, f"{problem.says.rstrip('.')}; {planned.says}")
         else:
             yield problem
+
+
+def _explains_state(planned: PlannedChange, state: ClusterState, now: datetime) -> bool:
+    if state is ClusterState.UNINITIALIZED:  # it cannot be taken over yet, and its first HSM may take long
+        return True
+    is_overdue = now - (planned.operation.updated_at or now) > _LONGEST_EXPOSURE
+    return state.awaits_activation and will_activate(planned) and not is_overdue
 
 
 def will_activate(planned: PlannedChange) -> bool:
@@ -110,7 +114,7 @@ def will_activate(planned: PlannedChange) -> bool:
 
 def _as_planned(problem: Problem, planned: PlannedChange, says: str) -> Problem:
     show = Fix(command=Command("operation show", planned.operation.operation_id, cluster=None))
-    return replace(problem, severity=StatusSeverity.PENDING, says=says, remedy=Remedy(suggestion=show))
+    return replace(problem, severity=StatusSeverity.PENDING, says=says, may_last=False, remedy=Remedy(suggestion=show))
 
 
 def _is_planned(problem: Problem, planned: PlannedChange, facts: Facts) -> bool:

@@ -166,6 +166,8 @@ def _problem_phrase(problem: Problem) -> str:
         return problem.brief
     if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
         return "client not connected"
+    if problem.cause is Cause.NO_METRIC and problem.may_last:
+        return "counts differ"
     if problem.cause in _PHRASE_BY_CAUSE:
         return _PHRASE_BY_CAUSE[problem.cause]
     if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:

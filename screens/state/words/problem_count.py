@@ -13,8 +13,17 @@ if TYPE_CHECKING:
 
 
 def needing_attention(problems: Sequence[Problem]) -> list[Problem]:
-    """Leave out what `status` calls pending."""
-    return [problem for problem in problems if problem.mark is not Mark.PENDING]
+    """Leave out work in progress."""
+    return [problem for problem in problems if not _is_work(problem)]
+
+
+def _is_work(problem: Problem) -> bool:
+    """Pending is not enough: a young difference between HSMs may be a lost key, and a repair waits for its check."""
+    from hsmctl.status.rules.problem import Cause  # the first frame imports no rules
+
+    hsms_differ = problem.cause in (Cause.CHANGING, Cause.COPYING)
+    is_unchecked = problem.remedy.repair and problem.remedy.repair.awaits_last_check
+    return problem.mark is Mark.PENDING and not (problem.may_last or hsms_differ or is_unchecked)
 
 
 def problem_count(problems: Sequence[Problem]) -> str:

@@ -16,6 +16,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
+from hsmctl.cluster.rules.count_gaps import select_recent
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.state.commands.command import UiCommand, form_command, needs_initialization, report_command
@@ -134,7 +135,7 @@ class ClusterScreen(ClusterBaseScreen):
         if facts and isinstance(facts.sessions, Failed):
             self._busiest.show_error(Mark.UNREADABLE, str(facts.sessions.error))
         elif facts:
-            sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
+            sessions = select_recent(facts.sessions.value, facts.at) if isinstance(facts.sessions, Ok) else {}
             samples = sorted(
                 (sample for hsm_samples in sessions.values() for sample in hsm_samples),
                 key=lambda sample: (sample.at, sample.value),

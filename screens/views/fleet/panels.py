@@ -17,6 +17,7 @@ from hsmctl.aws.cluster import BackupState, Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize, shorten
+from hsmctl.cluster.rules.count_gaps import select_recent
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks
@@ -154,7 +155,8 @@ class FleetPanels:
     def _session_rows(self, status: ClusterStatus, facts: Facts) -> Iterator[PanelRow]:
         yield from _error_rows(status, facts.sessions)
         if isinstance(facts.sessions, Ok):
-            yield from self._usage_rows(status.cluster, session_peaks(status.cluster, facts.sessions.value))
+            peaks = session_peaks(status.cluster, select_recent(facts.sessions.value, facts.at))
+            yield from self._usage_rows(status.cluster, peaks)
 
     def _usage_rows(self, cluster: Cluster, usages: Sequence[HsmUsage]) -> list[PanelRow]:
         """Return a row for each HSM; with several clusters, only for the worst of each."""

@@ -11,6 +11,7 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.plot import MIN_SAMPLES, STEPS_PER_LINE, Bar, bar_lines
 
 _MINUTES = 60
+_LATE_MINUTES = FRESH // timedelta(minutes=1)
 _SMALLEST_RANGE = 3
 """The keys that a plot spans at least, so that one new key is a step and no cliff."""
 _HEADROOM = 2
@@ -34,6 +35,10 @@ class CountPlots:
         for values in self._counts.values():
             for index, count in values.items():
                 self._highest[index] = max(count, self._highest.get(index, 0))
+        for values in filter(None, self._counts.values()):  # a late value must not close the gap of another HSM
+            newest = max(values)
+            for index in self._highest.keys() & range(newest + 1, newest + 1 + _LATE_MINUTES):
+                self._highest[index] = max(values[newest], self._highest[index])
         self.low = min((min(values.values()) for values in self._counts.values() if values), default=0)
         self.high = max(self._highest.values(), default=0)
 

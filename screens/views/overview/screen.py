@@ -23,6 +23,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
+from hsmctl.cluster.rules.count_gaps import select_recent
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
@@ -423,7 +424,7 @@ class OverviewScreen(ClusterBaseScreen):
         facts = self._status.facts if self._status else None
         series = []
         if facts and isinstance(facts.sessions, Ok):
-            series = list(facts.sessions.value.values())
+            series = list(select_recent(facts.sessions.value, facts.at).values())
         sums = Counter[datetime]()
         hsm_counts = Counter[datetime]()
         for sample in (sample for hsm_samples in series for sample in hsm_samples):

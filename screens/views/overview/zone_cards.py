@@ -113,19 +113,24 @@ class HsmLines(Detail):
         self._hsms: Sequence[HsmFigures] = ()
         self._plots: HsmPlots | None = None
         self._selected = ""
+        self._cells: tuple[Size, list[list[_Cell]]] | None = None
+        self._lines = self._hsm_lines
 
     def show_hsms(self, hsms: Sequence[HsmFigures], plots: HsmPlots | None, selected: str) -> None:
         """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
+        if (hsms, plots, selected) == (self._hsms, self._plots, self._selected):
+            return
         self._hsms = hsms
         self._plots = plots
         self._selected = selected
-        self.draw(self._hsm_lines)
+        self._cells = None
+        self.update()
 
     @property
     def columns(self) -> list[list[str]]:
         """The HSM ids in each column of the current layout, for moving with the arrow keys."""
         column_by_hsm: dict[str, int] = {}
-        for row in _lay_out_cells(self._hsms, self._plots, self.size, ""):
+        for row in self._rows(self.size):
             for column, cell in enumerate(row):
                 column_by_hsm.setdefault(cell.hsm_id, column)
         return [
@@ -136,7 +141,7 @@ class HsmLines(Detail):
     def on_click(self, event: events.Click) -> None:
         """Post `HsmClicked` for the HSM under the pointer."""
         end = 0
-        for row in _lay_out_cells(self._hsms, self._plots, self.size, self._selected)[event.y : event.y + 1]:
+        for row in self._rows(self.size)[event.y : event.y + 1]:
             for cell in row:
                 end += sum(len(text) for text, _ in cell.spans)
                 if event.x < end:
@@ -146,10 +151,12 @@ class HsmLines(Detail):
     def _hsm_lines(self, room: Size) -> list[Spans]:
         if not self._hsms:
             return [((" No HSM", TextRole.MUTED),)]
-        return [
-            tuple(span for cell in row for span in cell.spans)
-            for row in _lay_out_cells(self._hsms, self._plots, room, self._selected)
-        ]
+        return [tuple(span for cell in row for span in cell.spans) for row in self._rows(room)]
+
+    def _rows(self, room: Size) -> list[list[_Cell]]:
+        if self._cells is None or self._cells[0] != room:
+            self._cells = room, _lay_out_cells(self._hsms, self._plots, room, self._selected)
+        return self._cells[1]
 
 
 class ZoneCards(Area, can_focus=True):
@@ -320,11 +327,12 @@ class ZoneCards(Area, can_focus=True):
         """Redraw the HSMs in the existing cards. A card's note says what its bare numbers and plots are."""
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
-            panel.set_class(any(hsm.hsm_id == selected for hsm in hsms), "-focused")
+            has_selection = any(hsm.hsm_id == selected for hsm in hsms)
+            panel.set_class(has_selection, "-focused")
             for tile, hsm in zip(panel.query(HsmTile), hsms, strict=False):
                 tile.show_hsm(hsm, self._plots, selected=hsm.hsm_id == selected)
             for lines in panel.query_children(HsmLines):
-                lines.show_hsms(hsms, self._plots, selected)
+                lines.show_hsms(hsms, self._plots, selected if has_selection else "")
             panel.note(self._note(len(hsms)))
 
     def _note(self, hsm_count: int) -> str:
