@@ -217,6 +217,7 @@ async def test_listing_a_cluster_that_stays_too_small_does_not_read_the_journal(
             return super().summary()
 
     world = World(journal=CountingJournal())
+    world.plane.stuck = True
     world.plane.held[CLUSTER] = replace(three_hsms(), hsms=three_hsms().hsms[:1])
     session = await started(world)
     world.journal.reads = 0

@@ -281,3 +281,10 @@ async def test_a_client_without_a_login_is_named_as_not_tested(tmp_path) -> None
 
 def _source(client: Client) -> str:
     return str(client.address or client.cidr or client.name)
+
+
+async def test_a_small_screen_fills_the_path_with_hops_that_pass() -> None:
+    _, connection, _ = prepared("transit-vpn")
+    async with staged(connection, (80, 22)) as stage:
+        await stage.press("n")
+        await stage.sees("other hops", "Transit route")
