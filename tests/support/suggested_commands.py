@@ -137,7 +137,8 @@ def _listed_clusters(out):
 
 def parse_words(words):
     """Parse the words after `hsmctl`, without running or opening anything."""
-    return _parse_once(*words)
+    line = _parse_once(*words)
+    return line._replace(words=list(line.words), values=dict(line.values))
 
 
 @lru_cache(maxsize=1024, typed=True)  # a Blank is equal to its text
