@@ -19,7 +19,7 @@ from hsmctl.aws.cluster import Backup, Cluster, ClusterState, ids_and_names
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.cluster_names import ClusterNames
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
@@ -190,7 +190,7 @@ class Account:
             raise NotFound(
                 f"no cluster in {self.location()}",
                 "",
-                Command("cluster create", cluster=None) + ", or another --region",
+                Command("cluster up", Blank("NAME"), cluster=None) + ", or another --region",
             )
         if len(clusters) > 1:
             fix = "choose one with --cluster, by its ID or name"

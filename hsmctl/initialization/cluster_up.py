@@ -20,6 +20,7 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 
+from hsmctl.access.actions import AccessAction
 from hsmctl.access.mtls_guard import MtlsGuard, allow_unreachable_waiver
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Certificates, Cluster, HsmState, existing_clusters, find_cluster, is_id
@@ -36,6 +37,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.clusters import AFTER_RESTORE, Clusters
 from hsmctl.cluster.hsm_quota import HsmQuota
@@ -589,11 +591,30 @@ class ClusterUp(Service):
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
         users = [planned_user(name=FIRST_ADMIN, role=Role.ADMIN, sink=self._admin_sink(cluster, request))]
-        if second_sink := passwords.place(second_admin, request.second_sink, cluster):
+        second_sink = passwords.place(second_admin, request.second_sink, cluster)
+        if second_sink and not self._second_admin_has_left(cluster, request):
             users.append(planned_user(name=second_admin, role=Role.ADMIN, sink=second_sink))
         user_sink = passwords.place_of(context.password, crypto_user)
         users.append(planned_user(name=crypto_user, role=Role.CRYPTO_USER, sink=user_sink))
         return users
+
+    def _second_admin_has_left(self, cluster: Cluster, request: UpRequest) -> bool:
+        """Return whether only the settings ask for a second admin whom the journal shows as deleted.
+
+        Its stored password is still the one that the person who left knows.
+        """
+        name = check_name(request.second_admin)
+        if request.second_sink or not self.use(Passwords).place(name, "", cluster):
+            return False
+        actions = [
+            record.step.action
+            for operation in self.connection.operations.all()
+            if operation.target == cluster.cluster_id
+            for record in operation.steps
+            if record.step.action in (AccessAction.DELETE_USER, AccessAction.CREATE_USER, UpAction.ADD_USER)
+            if record.changed and StepUser.of(record.step.inputs).name == name
+        ]
+        return actions[-1:] == [AccessAction.DELETE_USER]
 
     def _admin_sink(self, cluster: Cluster, request: UpRequest) -> str:
         """Return the place of the first admin's password; it can be empty only for a cluster that is activated.
@@ -727,6 +748,8 @@ class ClusterUp(Service):
             in_window = "the form can add a second admin"
             second_admin = OptionAdvice("--second-sink WHERE adds a second admin", in_window=in_window)
             yield "AWS cannot recover a lost admin password; " + second_admin
+        if self._second_admin_has_left(cluster, request):
+            yield f"{request.second_admin} was deleted and is not created again; the context still names its password"
         users = target.users
         if needs_activation(cluster):
             users = (target.admin, *users)

@@ -205,3 +205,58 @@ def test_a_new_cluster_needs_its_first_host(added_host):
     added_host.stop("app1")
     assert added_host.run(*UP).code == Unreachable.exit_code
     assert added_host.plane.held == {}
+
+
+def delete_user(region, name):
+    (cluster_id,) = region.plane.held
+    assert region.run("user", "delete", name, "--confirm", cluster_id[-6:]).code == 0
+
+
+def plan_text(region, *options, **how):
+    ran = region.run(*GROW, *options, "--dry-run", **how)
+    assert ran.code == 0
+    return ran.out + ran.err
+
+
+def test_a_deleted_admin_does_not_come_back_with_its_old_password(region):
+    delete_user(region, "admin2")
+    ran = region.run(*UP)
+    assert ran.code == 0
+    assert "admin2 was deleted and is not created again" in ran.out + ran.err
+    assert "admin2" not in region.run("user", "list").out
+
+
+def test_a_deleted_admin_is_created_on_request(region):
+    delete_user(region, "admin2")
+    assert "create admin2" in plan_text(region, "--second-sink", "ssm:/hsm/successor")
+
+
+@pytest.mark.parametrize(
+    "creation", [("user", "create", "admin2", "--role", "admin", "--sink"), (*UP, "--second-sink")]
+)
+def test_an_admin_who_was_created_again_is_not_called_deleted(region, creation):
+    delete_user(region, "admin2")
+    assert region.run(*creation, "ssm:/hsm/successor").code == 0
+    assert "was deleted" not in plan_text(region)
+
+
+def test_a_deleted_admin_whom_the_context_does_not_name_is_not_mentioned(region):
+    delete_user(region, "admin2")
+    context = replace(CONTEXT, passwords={"admin": CONTEXT.passwords["admin"]})
+    assert "admin2" not in plan_text(region, context=context)
+
+
+def test_the_deletion_of_another_user_says_nothing_of_the_second_admin(region):
+    assert region.run("user", "create", "carol", "--role", "admin", "--sink", "ssm:/hsm/carol").code == 0
+    delete_user(region, "carol")
+    assert "was deleted" not in plan_text(region)
+
+
+def test_an_admin_who_was_deleted_from_one_cluster_is_created_in_the_next(region):
+    delete_user(region, "admin2")
+    region.plane.held.clear()
+    assert "create admin2" in plan_text(region, "--switch-client", "retired")
+
+
+def test_a_region_without_a_cluster_leads_to_cluster_up(tmp_path):
+    assert "hsmctl cluster up NAME" in EmptyRegion(tmp_path).run("sync", "check").err
