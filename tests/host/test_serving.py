@@ -313,3 +313,12 @@ def test_an_entry_without_a_cluster_wins_only_if_its_library_serves_it(tmp_path,
     connection = library.world.hsmctl(library.context)
     connection.clock = library.clock
     assert [replica.name for replica in connection.replicas.for_keys(three_hsms())] == [token]
+
+
+@pytest.mark.parametrize("line", [f"sync check {COPY}", "sync check --all-clusters", f"user list {COPY}"])
+def test_a_cluster_without_a_host_is_not_offered_the_host_of_another(line):
+    world = two_clusters()
+    world.consoles = PointedConsoles(world.consoles.cluster, app1=(OWN,))
+    ran = hsmctl(world, *line.split(), context=replace(aws_context(), clients=(ClientEntry(name="app1", host="app1"),)))
+    assert "own client host to the context: hsmctl config setup" in ran.out + ran.err
+    assert "client configure app1" not in ran.out + ran.err

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, HsmState, usual_address
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, ExitCode, Unreachable
 from hsmctl.base.text_format import list_names
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, ConfiguredCluster
@@ -135,8 +135,7 @@ def configure_command(cluster_id: str, host: str, *, has_other_hosts: bool) -> C
 def not_served_error(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> NotServed:
     """Return the error for hosts of which none serves the cluster; `hosts` has their names and verdicts.
 
-    The hint is the first of these that applies: add an HSM to a cluster without any, update the stranded hosts,
-    configure a host that no other cluster uses, add a host without a tunnel, or take a host from another cluster.
+    The hint never names another cluster's host in a command: pasted, that would cut its applications off their keys.
     """
     cluster_id = cluster.cluster_id
     names = [name for name, _ in hosts]
@@ -153,8 +152,9 @@ def not_served_error(cluster: Cluster, hosts: Sequence[tuple[str, Serving]]) -> 
     elif any(verdict.has_tunnel for _, verdict in hosts):
         hint = "add a client host that connects to the HSMs' own addresses: hsmctl help client-hosts"
     else:
-        switch = Command("client configure", names[0], cluster=cluster_id)
-        hint = "use another client host, or switch this one and its applications to the cluster: " + switch
+        switch = Command("client configure", Blank("HOST"), cluster=cluster_id)
+        hint = "add the cluster's own client host to the context: " + Command("config setup", cluster=None)
+        hint += ", or switch a host and its applications to the cluster: " + switch
     return NotServed(f"cannot read {cluster_id} through {list_names(names)}", "; ".join(reasons), hint)
 
 
