@@ -246,14 +246,16 @@ class UserAccounts(AdminPlans):
         Raises:
             Conflict: there is no such user.
         """
-        user = self._require_user(cluster, access, name)
+        users = self.list(cluster, access.host).users
+        user = find(users, name)
         steps = (*_delete_steps(access, user), _check_step(access, user.name, gone=True))
         effects = ChangeEffects(user=user.name, loses=user.name, service=QuorumTopic.USER)
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
         plan = replace(plan, settings=self.use(UserSettings).settings_after_deletion(cluster, user.name))
         if user.may_own_keys:
             plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
-        return replace(plan, checked_actions=(AccessAction.DELETE_USER,))
+        warnings = (*plan.warnings, *_single_admin_warnings(user, users))
+        return replace(plan, warnings=warnings, checked_actions=(AccessAction.DELETE_USER,))
 
     def plan_password(self, cluster: Cluster, access: AdminAccess, name: str, sink: str = "") -> Plan:
         """Plan to set a user's password, which also unlocks the user.
@@ -702,6 +704,16 @@ def _effects_on_approver(user: HsmUser) -> ChangeEffects:
     if user.quorum:
         return ChangeEffects(user=user.name, loses=user.name)
     return ChangeEffects(user=user.name)
+
+
+def _single_admin_warnings(deleted: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:
+    remaining = [user.name for user in users if user.role == Role.ADMIN and user.healthy and user != deleted]
+    if deleted.role != Role.ADMIN or len(remaining) != 1:
+        return ()
+    return (
+        f"user {remaining[0]} will be the only working admin: if it gets locked or its password is lost, nobody can "
+        "manage this cluster's users again. Create another admin",
+    )
 
 
 def _mfa_warnings(user: HsmUser, users: Sequence[HsmUser]) -> tuple[str, ...]:

@@ -403,3 +403,21 @@ def test_tokens_that_the_cluster_does_not_list_are_unknown_and_stop_nothing(tmp_
     assert "open quorum tokens on" in hsmctl(world, "quorum", "status").out
     assert hsmctl(world, "quorum", "token").code == ExitCode.DENIED
     assert create(world, tmp_path).code == ExitCode.OK
+
+
+@pytest.mark.parametrize(
+    ("name", "failures", "warns"),
+    [
+        ("second", {"second": 0}, True),
+        ("second", {"second": 0, "third": 0}, False),
+        ("second", {"second": 0, "third": 5}, True),
+        ("crypto_user", {}, False),
+    ],
+)
+def test_a_deletion_that_leaves_one_working_admin_warns(name, failures, warns):
+    world = World(keys=())
+    for users in world.consoles.cluster.users.values():
+        users.update({admin: replace(users["admin"], failures=count) for admin, count in failures.items()})
+    ran = hsmctl(world, "user", "delete", name, "--dry-run")
+    assert ran.code == ExitCode.OK
+    assert ("user admin will be the only working admin" in ran.out) is warns
