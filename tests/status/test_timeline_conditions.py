@@ -138,3 +138,9 @@ def test_hsms_are_named_before_other_resources(names, shown):
 def test_entries_of_different_users_are_not_folded():
     groups = group_repeated_events([entry(user="app"), entry(user="billing"), entry(user="app")])
     assert [(group.first.who, len(group.members)) for group in groups] == [("app", 2), ("billing", 1)]
+
+
+@pytest.mark.parametrize("opcode", ["CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD"])
+def test_each_changed_user_keeps_its_line(opcode):
+    groups = group_repeated_events([entry(opcode, user="app"), entry(opcode, user="billing")])
+    assert [group.first.subject for group in groups] == ["app", "billing"]

@@ -87,7 +87,8 @@ COPIES = frozenset({"CN_EXTRACT_MASKED_OBJECT_USER", INSERT})
 TOMBSTONE = "CN_TOMBSTONE_OBJECT"
 DESTROY_SESSION_KEY = "CN_DESTROY_OBJECT"
 _ABOUT_A_KEY = frozenset({*CREATES, *COPIES, TOMBSTONE, DESTROY_SESSION_KEY})
-_ABOUT_A_USER = frozenset({LOGIN, "CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD"})
+CHANGES_A_USER = frozenset({"CN_CREATE_USER", "CN_CREATE_CO", "CN_DELETE_USER", "CN_CHANGE_PSWD"})
+_ABOUT_A_USER = frozenset({LOGIN, *CHANGES_A_USER})
 _HANDLE_FIELDS = ("Priv/Secret Key Handle", "Key Handle", "Public Key Handle")
 FIELDS_FOR: Mapping[str, tuple[str, ...]] = {
     "response": ("Response",),

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Generic, Protocol, TypeVar
 
-from hsmctl.cluster.rules.audit_log import OPCODES
+from hsmctl.cluster.rules.audit_log import CHANGES_A_USER, OPCODES
 from hsmctl.status.rules.timeline import EventSource
 
 
@@ -68,13 +68,14 @@ def group_repeated_events(events: Iterable[Event]) -> Iterator[EventGroup[Event]
     """Yield the events in groups, oldest first. Only entries of the HSMs' audit logs are grouped.
 
     Within a run of entries with the same HSMs, importance and result, those of one kind and user make a group even if
-    they alternate. So "generate, delete, generate, delete" gives two groups.
+    they alternate. So "generate, delete, generate, delete" gives two groups. Changes of users are not grouped, because
+    the line would lose their names.
     """
     for _, run in groupby(events, key=lambda event: (event.source, event.on, event.weight, event.failed)):
         events_by_kind: dict[tuple[str, str | None], list[Event]] = {}
         for number, event in enumerate(run):
             kind = event.what
-            if event.source != EventSource.AUDIT:
+            if event.source != EventSource.AUDIT or kind in CHANGES_A_USER:
                 kind = str(number)  # a group of its own
             events_by_kind.setdefault((kind, event.who), []).append(event)
         yield from (EventGroup(tuple(members)) for members in events_by_kind.values())
