@@ -28,7 +28,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL, INCONSISTENT, Role
 from hsmctl.sync.background_session import BackgroundSession
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Identity, text
+from hsmctl.token.rules.key import Identity, ObjectClass, text
 from hsmctl.token.rules.replica import Replica
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class KeyPresence:
         mark = {True: Mark.REPORTED, False: Mark.BAD, None: Mark.UNPROVEN}[self.everywhere]
         line = f"{mark.glyph} {self.says}"
         if self.fix:
-            line += f"\n  {self.fix}"
+            line += "\n  " + self.fix
         return line
 
 
@@ -101,12 +101,7 @@ class CoverageWatch:
     """Polls the coverage of new keys, in a cloudhsm-cli session that starts while they are being created."""
 
     def __init__(self, connection: Connection, replicas: Sequence[Replica]) -> None:
-        """Start the session, if there is something to ask and a client host to ask it.
-
-        Nothing is asked if no replica is a CloudHSM cluster's token, or if the lab's HSMs are read individually. If the
-        token names no cluster, or the cluster has no client host, `_without_asking` holds the result "unknown" with the
-        setting to add.
-        """
+        """Start the session, if there is something to ask and a client host to ask it."""
         self._connection = connection
         self._without_asking: KeyPresence | None = None
         self.session: BackgroundSession | None = None
@@ -217,6 +212,8 @@ def _keys_not_on_every_hsm(session: CliSession, identities: Sequence[Identity], 
     listings: dict[tuple[bytes, bytes], Sequence[ReportedKey]] = {}
     incomplete = []
     for identity in identities:
+        if identity.object_class is ObjectClass.CERTIFICATE:  # `sync check` cannot tell either
+            raise Conflict(str(identity), "cloudhsm-cli does not list certificates")
         name = (identity.key_id, identity.label)
         if name not in listings:
             listings[name], _ = session.keys(_name_filter(identity))

@@ -143,3 +143,12 @@ def test_a_degraded_hsm_does_not_stand_in_for_one_that_is_not_connected(world, t
     )
     world.consoles.cluster.connected.remove(HSMS[1])
     assert "connected to 2 of 3" in hsmctl(world, *COMMANDS["generate"], context=CONTEXT, folder=tmp_path).out
+
+
+@pytest.mark.parametrize(("object_class", "advised"), [(ObjectClass.CERTIFICATE, False), (ObjectClass.SECRET, True)])
+def test_a_sync_check_is_advised_only_for_what_it_lists(world, object_class, advised):
+    connection = world.hsmctl(CONTEXT)
+    new = Identity(object_class, KEY_ID, b"www")
+    presence = connection.use(KeyCoverage).wait([connection.replicas.token("prod")], [new], 0.0)
+    assert presence.everywhere is None
+    assert ("sync check" in presence.line) is advised
