@@ -93,6 +93,8 @@ class DataScreen(Screen[None]):
     """Time between two calls of `reload`, unless the refresh interval is longer."""
     reload_logs_in: ClassVar[bool] = False
     """Whether `reload` logs in to an HSM or token."""
+    audits_keys: ClassVar[bool] = False
+    """Whether its results are outdated once a check has listed other keys."""
     shows_history: ClassVar[bool] = False
     """Whether its ticks say what has happened, so that they never age."""
     has_verdict: ClassVar[bool] = False
@@ -281,7 +283,7 @@ class DataScreen(Screen[None]):
     @property
     def reload_may_ask(self) -> bool:
         """Return whether `reload` reads a password whose source may open a dialog, so that no timer may call it."""
-        return False
+        return self.reload_logs_in and bool(self.session.connection.logins.asking_clusters)
 
     @property
     def reloads_by_itself(self) -> bool:

@@ -7,7 +7,7 @@ News causes no login until the operator opens the screen.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.base.errors import Denied, LoginBlocked, PinRefused
@@ -32,6 +32,7 @@ class Reloader:
         self._problems_at_load: dict[Hashable, str] = {}
         self._alarms_at_load: set[Hashable] = set()
         self._operations_at_load: frozenset[str] | None = None
+        self._keys_at_load: Sequence[object] | None = None
         self._has_new_alarm = False
         self._has_news = False
         self._was_denied = False
@@ -48,16 +49,21 @@ class Reloader:
         failed on a refused PIN or a blocked login is not repeated, because wrong logins lock the user.
         """
         screen = self._screen
-        errors = screen.read_errors
         if screen.reloads_by_itself and self._problems() != self._problems_at_load:
             self._note_load()
             screen.forget()
             screen.reload()
-        elif (errors and not any(isinstance(error, PinRefused | LoginBlocked) for error in errors)) or (
-            not (errors or screen.reload_may_ask) and screen.reloads_by_itself and self._has_new_operation()
-        ):
+        elif self._needs_read_on_return():
             self._note_load()
             screen.reload()
+
+    def _needs_read_on_return(self) -> bool:
+        screen = self._screen
+        if screen.read_errors:
+            return not any(isinstance(error, PinRefused | LoginBlocked) for error in screen.read_errors)
+        if screen.reload_may_ask or not screen.reloads_by_itself:
+            return False
+        return self._has_new_operation() or self._keys_at_load not in (None, self._audited_keys())
 
     def catch_up(self, _: object = None) -> None:
         """Show the newest snapshot if it is not shown yet, and reload the screen's own data if it is outdated.
@@ -73,6 +79,8 @@ class Reloader:
             self._has_new_alarm = screen.reloads_by_itself and not self._serious_problem_ids() <= self._alarms_at_load
             if self._operations_at_load is None:
                 self._operations_at_load = screen.fleet.finished_elsewhere
+            if self._keys_at_load is None:
+                self._keys_at_load = self._audited_keys()
             self._has_news = self._has_new_operation() or self._has_other_problems()
         self._notice_denial()
         now = screen.session.connection.clock.now()
@@ -93,12 +101,19 @@ class Reloader:
         self._problems_at_load = self._problems()
         self._alarms_at_load = self._serious_problem_ids()
         self._operations_at_load = self._screen.fleet.finished_elsewhere
+        self._keys_at_load = self._audited_keys()
         self._has_new_alarm = False
         self._has_news = False
 
     def _has_new_operation(self) -> bool:
         finished_ids = self._screen.fleet.finished_elsewhere or frozenset()
         return self._operations_at_load is not None and not finished_ids <= self._operations_at_load
+
+    def _audited_keys(self) -> Sequence[object] | None:
+        screen = self._screen
+        if screen.audits_keys and screen.cluster and (cli := screen.fleet.key_listings.get(screen.cluster.cluster_id)):
+            return cli.listing.keys
+        return None
 
     def _has_other_problems(self) -> bool:
         return self._problems().keys() != self._problems_at_load.keys()

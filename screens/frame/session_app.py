@@ -32,7 +32,7 @@ from hsmctl.screens.state.facts.last_known import keep_last_known
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.session.other_contexts import OtherContexts
 from hsmctl.screens.state.session.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
-from hsmctl.screens.state.settings.followed_settings import read_saved_context
+from hsmctl.screens.state.settings.followed_settings import adds_prompt, read_saved_context
 from hsmctl.screens.state.settings.preferences import Preferences, PreferencesFile, usable_interval
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.shell_commands import for_shell
@@ -240,10 +240,13 @@ class SessionApp(BaseApp[None]):
         session = self.sessions.of(cluster) or self.session
         self._start_worker(partial(session.check, cluster, options), "check")
 
-    def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> Worker[None]:
+    def check_everything(
+        self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = True
+    ) -> Worker[None]:
         """Read all that `status --all` reads of a cluster, in the background; return the worker of the checks."""
         session = self.sessions.of(cluster) or self.session
-        checking = self._start_worker(partial(self._check_with_saved_settings, session, cluster, options), "check")
+        check = partial(self._check_with_saved_settings, session, cluster, options, may_prompt=may_prompt)
+        checking = self._start_worker(check, "check")
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
 
@@ -251,7 +254,7 @@ class SessionApp(BaseApp[None]):
         """Run `check_everything`, but leave out the sync check if a password would have to be typed."""
         session = self.sessions.of(cluster) or self.session
         if not session.would_ask_password(cluster):
-            return self.check_everything(cluster)
+            return self.check_everything(cluster, may_prompt=False)
         checking = self._start_worker(partial(session.check_hosts, cluster), "check")
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
@@ -341,17 +344,19 @@ class SessionApp(BaseApp[None]):
     async def _refresh_sessions(self, *, afresh: bool) -> None:
         await asyncio.gather(*(self._refresh_session(session, afresh=afresh) for session in self.sessions.members))
 
-    async def _follow_settings(self, session: ContextSession) -> None:
+    async def _follow_settings(self, session: ContextSession, *, may_prompt: bool = False) -> None:
         """An open form or plan, and a running change, keep the settings that they began with."""
         if self.other_contexts and not session.lab:
             saved = await call(partial(read_saved_context, self.config_file, session.connection.context.name))
+            if saved and not may_prompt and adds_prompt(saved, session.connection.context):
+                return
             if not (any(screen.is_modal for screen in self.screen_stack) or session.fleet.unread_runs):
                 session.follow_settings(saved)
 
     async def _check_with_saved_settings(
-        self, session: ContextSession, cluster: Cluster, options: CheckOptions | None
+        self, session: ContextSession, cluster: Cluster, options: CheckOptions | None, *, may_prompt: bool
     ) -> None:
-        await self._follow_settings(session)
+        await self._follow_settings(session, may_prompt=may_prompt)
         await session.check_everything(cluster, options)
 
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:

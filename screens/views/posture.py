@@ -76,6 +76,7 @@ class PostureScreen(ClusterBaseScreen):
     """The posture check of one cluster and its account."""
 
     reload_logs_in = True
+    audits_keys = True
     reload_seconds = 900.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (OPEN, FIX, COPY, REFRESH, FILTER)
     split = "-beside"

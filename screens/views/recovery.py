@@ -116,6 +116,7 @@ class RecoveryScreen(ClusterBaseScreen):
     """The recovery report, capacity and what-if of one cluster; each part appears when it is read."""
 
     reload_logs_in = True
+    audits_keys = True
     reload_seconds = 900.0
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterBaseScreen.commands, *FORMS)
     main_commands: ClassVar[tuple[UiCommand, ...]] = (FIX, DRILL, FORMS[0], REFRESH, FILTER)

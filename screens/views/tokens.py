@@ -118,11 +118,6 @@ class TokensScreen(OverallScreen):
         return OPEN._replace(label="keys"), _COMPARE_ALL, _MECHANISMS, _TEST, DESCRIBE, FILTER
 
     @property
-    def reload_may_ask(self) -> bool:
-        """Whether the login's password comes from a keyring or a command."""
-        return bool(self.session.connection.logins.asking_clusters)
-
-    @property
     def reloads_by_itself(self) -> bool:
         """Whether to reload periodically. A refused login stops that."""
         return not any(isinstance(error, Denied) for error in self.read_errors)

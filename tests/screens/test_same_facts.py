@@ -19,13 +19,14 @@ from textual.geometry import Size
 
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
+from hsmctl.screens.frame.session_app import AWS_EVERY
 from hsmctl.screens.widgets.table import Table
 
 pytestmark = pytest.mark.extended
 
 NOUNS = sorted({noun for noun, _ in commands_by_screen()} - {"lab"})
 """An ordinary context has no lab."""
-SHORT_FORM = ("create a user", "a key store comes")
+SHORT_FORM = ("create keys", "create a user", "a key store comes")
 CHECK_INTERVAL = 100
 
 
@@ -91,6 +92,7 @@ async def test_an_open_ui_shows_the_same_facts_as_a_new_one(job, folder):
         await shown_facts(stage, world)
         job.do(world)
         await next_check(stage, world)
+        stage.app.every = AWS_EVERY  # the screens' own intervals apply, but no timer runs
         in_open_ui = await shown_facts(stage, world)
     async with open_ui(world) as stage:
         in_new_ui = await shown_facts(stage, world)
@@ -161,6 +163,32 @@ async def test_a_check_elsewhere_renews_no_tick_of_an_old_listing(folder):
         await next_check(stage, world)
         assert stage.app.session.fleet.is_checked(world.orders)
         assert {row.sync.mark.glyph for row in screen.table.rows.items} == {"?"}
+
+
+async def test_a_password_that_must_be_typed_is_followed_only_when_the_operator_checks(folder):
+    world = Job("nothing", ()).prepare(folder)
+    async with open_ui(world) as stage:
+        connection = stage.app.session.connection
+        with (world.folder / "config.toml").open("a") as config:
+            config.write('cluster.orders.crypto_users = ["bea"]\n')
+        await next_check(stage, world)
+        await stage.app.check_without_prompt(world.orders).wait()
+        assert "bea" not in connection.context_of(world.orders).crypto_users
+        await stage.press("c")
+        assert "bea" in connection.context_of(world.orders).crypto_users
+
+
+async def test_an_audit_opens_no_dialog_of_a_keyring_by_itself(folder):
+    world = Job("nothing", ()).prepare(folder)
+    async with open_ui(world) as stage:
+        screen = await visit(stage, world, "posture")
+        read_at = screen.data_time
+        await visit(stage, world, "overview")
+        application_creates_key(world)
+        await next_check(stage, world)
+        stage.app.session.connection.logins.asking_clusters.add(world.orders.cluster_id)
+        await visit(stage, world, "posture")
+        assert screen.data_time == read_at
 
 
 def rename_a_host(world):

@@ -35,7 +35,7 @@ from hsmctl.key.rules.lint import KeyRecords, LintOptions, LintResult, WaivedKey
 from hsmctl.key.rules.lint_rules import Doubt, Violation
 from hsmctl.key.rules.lint_waivers import key_name
 from hsmctl.key.rules.sharing import Reports, reports_of, users_of
-from hsmctl.screens.state.content.present_keys import present_keys
+from hsmctl.screens.state.content.present_keys import is_namesake, present_keys
 from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
@@ -358,6 +358,8 @@ def key_rows(
                 return sync_by_cells[row.cells]
         if key.identity.object_class in _NON_KEY_CLASSES and (evidence or check.through_host):
             return _NOT_LISTED
+        if report and is_namesake(report, key):
+            return default_sync
         checked_report = only_match(key, checked_reports)
         is_settled = bool(evidence and checked_report and not evidence.is_new(checked_report))
         if evidence and checked_report and is_settled and not is_listing_newer:

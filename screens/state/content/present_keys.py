@@ -7,15 +7,22 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hsmctl.base.pem import from_hex
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.finding.all_users import key_from_report, merge_reported_keys
-from hsmctl.key.finding.cli_reports import is_label_unknown, is_same_key, matching_reports
+from hsmctl.key.finding.cli_reports import (
+    has_fingerprint,
+    is_label_unknown,
+    is_same_key,
+    matching_reports,
+    token_fingerprint,
+)
 from hsmctl.key.finding.listing import ReplicaListing
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Key, MaterialKind
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
 from hsmctl.token.rules.replica import Inventory
 
@@ -35,6 +42,18 @@ def present_keys(listing: ReplicaListing, cli: CliListing) -> AllKeys:
     return merge_reported_keys(listing, reported)
 
 
+def is_namesake(report: ReportedKey, key: Key) -> bool:
+    """Return whether the fingerprints show two keys, as when one was replaced between the two listings."""
+    if key.material is None or report.differing:
+        return False
+    if key.material.kind is MaterialKind.CHECK_VALUE:
+        is_comparable = bool(from_hex(report.check_value))
+    else:
+        reported = token_fingerprint(report)
+        is_comparable = reported is not None and reported.kind is key.material.kind
+    return is_comparable and not has_fingerprint(report, key.material)
+
+
 def _update_inventory(inventory: Inventory, reported: ClusterKeyListing) -> Inventory:
     """Return what the library would list now, which saves a login."""
     user = inventory.user.lower()
@@ -47,7 +66,8 @@ def _update_inventory(inventory: Inventory, reported: ClusterKeyListing) -> Inve
             keys.append(key)
             continue
         candidates = matching_reports(key, reports) or [report for report in unlabelled if is_same_key(report, key)]
-        if report := next((report for report in candidates if report.reference in added), None):
+        unused = (report for report in candidates if report.reference in added)
+        if report := next((report for report in unused if not is_namesake(report, key)), None):
             keys.append(_as_reported(key, added.pop(report.reference)))
     keys += (key_from_report(report, user) for report in added.values() if report.token)
     return replace(inventory, keys=tuple(keys), total=None if reported.count.keys is not None else inventory.total)

@@ -343,11 +343,6 @@ class KeyScreen(ClusterOrTokenScreen):
         super().__init__(session, subject, self.keys_table)
 
     @property
-    def reload_may_ask(self) -> bool:
-        """Whether the login's password comes from a keyring or a command."""
-        return bool(self.session.connection.logins.asking_clusters)
-
-    @property
     def reloads_by_itself(self) -> bool:
         """Whether to reload periodically. A refused login or a missing password stops that."""
         return not isinstance(self.own.error, Denied | UsageError)

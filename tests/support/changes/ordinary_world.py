@@ -12,6 +12,7 @@ from support.kms.kms_world import KmsWorld
 from support.recovery.memory_recovery import MemoryRecovery
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
+from hsmctl.agent.curves import curve_named
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
 from hsmctl.cluster.rules.admission import ClientOrigin, InboundRule, rule_description
@@ -73,6 +74,12 @@ class ClusterOfToken(MemoryCluster):
         object_class, key_id, label = key.identity
         reference = "0x" + sha256(object_class.encode() + key_id + key.material.digest).hexdigest()[:16]
         names = {"class": object_class, "id": f"0x{key_id.hex()}", "label": label.decode(), "key-reference": reference}
+        if key.curve:
+            names["curve"] = curve_named(key.curve).cli_names[0]
+        elif key.bits and object_class == "secret-key":
+            names["key-length-bytes"] = key.bits // 8
+        elif key.bits:
+            names["modulus-size-bits"] = key.bits
         report = ReportedKey(
             reference=reference,
             label=label.decode(),
