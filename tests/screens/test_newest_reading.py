@@ -78,7 +78,7 @@ def test_a_key_that_was_replaced_under_its_label_gives_way():
         (OLD_REPORT, "sync not checked"),
         (NEW_REPORT, "on all 3 HSMs"),
         (REPORT, "on all 3 HSMs"),
-        (replace(OLD_REPORT, differing=("key-check-value",)), "different value"),
+        (replace(OLD_REPORT, differing=("check-value",)), "different value"),
     ],
 )
 def test_a_key_does_not_inherit_the_tick_of_the_one_that_it_replaced(report, status):
