@@ -159,6 +159,12 @@ class BaseScreen(DataScreen):
         return super().data_time
 
     @property
+    def is_outdated(self) -> bool:
+        """Whether the reading gives no tick: it is too old, or the attempt to renew it has failed."""
+        has_failed = bool(self.own and self.own.error and self.own.at)
+        return (has_failed and not self.shows_history) or super().is_outdated
+
+    @property
     def read_errors(self) -> Sequence[HsmctlError]:
         """Return why the screen's own data could not be read the last time."""
         if self.own and self.own.error:

@@ -361,6 +361,8 @@ class UserScreen(ClusterBaseScreen):
         connection = self.session.connection
         cluster = self.cluster
         epoch = self.session.epoch
+        if not cluster.hsms:  # its users are only in a backup now
+            self.forget()
         if self._bundle_path:
             try:
                 self._bundle = await call(lambda: connection.use(ApprovalSigner).read(self._bundle_path))

@@ -17,6 +17,7 @@ from support.screens.stage import NEVER, staged
 from support.world import HSMS
 from textual.geometry import Size
 
+from hsmctl.base.errors import Unreachable
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import AWS_EVERY
@@ -37,6 +38,8 @@ async def open_ui(world, size=(80, 24)):
     connection = world.hsmctl(folder=world.folder / "monitor")
     async with staged(connection, size, other_contexts=other_contexts, every=NEVER) as stage:
         await visit(stage, world, "overview")
+        if not world.orders.hsms:  # a parked cluster gets no first check by itself
+            await stage.press("c")
         for _ in range(2):  # the second notices the connection tests of the first check
             await refresh(stage)
         yield stage
@@ -189,6 +192,19 @@ async def test_an_audit_opens_no_dialog_of_a_keyring_by_itself(folder):
         stage.app.session.connection.logins.asking_clusters.add(world.orders.cluster_id)
         await visit(stage, world, "posture")
         assert screen.data_time == read_at
+
+
+async def test_a_list_that_cannot_be_read_again_has_no_tick(folder, monkeypatch):
+    def time_out(*_):
+        raise Unreachable("app1", "timed out", "try again")
+
+    world = Job("nothing", ()).prepare(folder)
+    async with open_ui(world) as stage:
+        await visit(stage, world, "user")
+        assert "✓ ann" in stage.text
+        monkeypatch.setattr(stage.app.session.connection.console, "open", time_out)
+        await stage.press("r")
+        await stage.sees("may be outdated", "? ann")
 
 
 def rename_a_host(world):

@@ -425,7 +425,9 @@ class KeyScreen(ClusterOrTokenScreen):
     @property
     def _reports(self) -> CliListing | None:
         listing = self.own.value
-        return self.fleet.key_listings.get(listing.replica.cluster_id) if listing else None
+        if listing is None or (self.cluster and not self.cluster.hsms):
+            return None
+        return self.fleet.key_listings.get(listing.replica.cluster_id)
 
     @property
     def _is_asking(self) -> bool:
