@@ -38,11 +38,19 @@ async def open_ui(world, size=(80, 24)):
     connection = world.hsmctl(folder=world.folder / "monitor")
     async with staged(connection, size, other_contexts=other_contexts, every=NEVER) as stage:
         await visit(stage, world, "overview")
-        if not world.orders.hsms:  # a parked cluster gets no first check by itself
-            await stage.press("c")
+        await check_remaining_clusters(stage)
         for _ in range(2):  # the second notices the connection tests of the first check
             await refresh(stage)
         yield stage
+
+
+async def check_remaining_clusters(stage):
+    """A cluster that is parked, or not in sight, gets no first check by itself."""
+    for cluster in stage.app.session.fleet.clusters:
+        if cluster.name != "orders" or not cluster.hsms:
+            stage.app.check_everything(cluster)
+            await stage.settle()
+            await refresh(stage)
 
 
 async def refresh(stage):
@@ -95,6 +103,7 @@ async def test_an_open_ui_shows_the_same_facts_as_a_new_one(job, folder):
         await shown_facts(stage, world)
         job.do(world)
         await next_check(stage, world)
+        await check_remaining_clusters(stage)
         stage.app.every = AWS_EVERY  # the screens' own intervals apply, but no timer runs
         in_open_ui = await shown_facts(stage, world)
     async with open_ui(world) as stage:
@@ -195,14 +204,14 @@ async def test_an_audit_opens_no_dialog_of_a_keyring_by_itself(folder):
 
 
 async def test_a_list_that_cannot_be_read_again_has_no_tick(folder, monkeypatch):
-    def time_out(*_):
+    def time_out(*_, **__):
         raise Unreachable("app1", "timed out", "try again")
 
     world = Job("nothing", ()).prepare(folder)
     async with open_ui(world) as stage:
         await visit(stage, world, "user")
         assert "✓ ann" in stage.text
-        monkeypatch.setattr(stage.app.session.connection.console, "open", time_out)
+        monkeypatch.setattr(world.consoles, "open", time_out)
         await stage.press("r")
         await stage.sees("may be outdated", "? ann")
 
