@@ -94,7 +94,7 @@ class DataScreen(Screen[None]):
     reload_logs_in: ClassVar[bool] = False
     """Whether `reload` logs in to an HSM or token."""
     audits_keys: ClassVar[bool] = False
-    """Whether its results are outdated once a check has listed other keys."""
+    """Whether its results are outdated once a check has listed or counted other keys."""
     shows_history: ClassVar[bool] = False
     """Whether its ticks say what has happened, so that they never age."""
     has_verdict: ClassVar[bool] = False

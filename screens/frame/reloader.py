@@ -112,7 +112,7 @@ class Reloader:
     def _audited_keys(self) -> Sequence[object] | None:
         screen = self._screen
         if screen.audits_keys and screen.cluster and (cli := screen.fleet.key_listings.get(screen.cluster.cluster_id)):
-            return cli.listing.keys
+            return cli.listing.count.keys, cli.listing.keys
         return None
 
     def _has_other_problems(self) -> bool:

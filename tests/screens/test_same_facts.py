@@ -17,7 +17,6 @@ from support.screens.stage import NEVER, staged
 from support.world import HSMS
 from textual.geometry import Size
 
-from hsmctl.base.errors import Unreachable
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import AWS_EVERY
@@ -203,15 +202,12 @@ async def test_an_audit_opens_no_dialog_of_a_keyring_by_itself(folder):
         assert screen.data_time == read_at
 
 
-async def test_a_list_that_cannot_be_read_again_has_no_tick(folder, monkeypatch):
-    def time_out(*_, **__):
-        raise Unreachable("app1", "timed out", "try again")
-
+async def test_a_list_that_cannot_be_read_again_has_no_tick(folder):
     world = Job("nothing", ()).prepare(folder)
     async with open_ui(world) as stage:
         await visit(stage, world, "user")
         assert "✓ ann" in stage.text
-        monkeypatch.setattr(world.consoles, "open", time_out)
+        world.clients.hosts = dict.fromkeys(world.clients.hosts, ("127.16.9.9",))
         await stage.press("r")
         await stage.sees("may be outdated", "? ann")
 
