@@ -77,6 +77,7 @@ def text_of(spans) -> str:
 
 async def shown_facts(stage, world) -> list[str]:
     """The banner and all rows of each screen, also the columns and rows that are out of sight."""
+    world.tokens.hidden = len(world.contents.other_keys)  # a token counts the keys of all users
     lines = []
     for noun in NOUNS:
         screen = await visit(stage, world, noun)
