@@ -167,7 +167,8 @@ async def test_the_open_ui_follows_every_fault(fault, trigger, every_tab, tmp_pa
         inject(fault, world, stage.app.session.connection)
         await trigger_check(stage, trigger)
         header = stage.text.splitlines()[0]
-        assert re.search(rf"{re.escape(printed[0])} (\d+|no) problem", header), stage.text + printed
+        state = "work in progress" if fault in ("hsm-replaced", "hsm-stuck") else r"(\d+|no) problem"
+        assert re.search(rf"{re.escape(printed[0])} {state}", header), stage.text + printed
         tabs = {"overview"}
         if every_tab and stage.app.sessions.problems:
             tabs = set(ALL_TABS)
