@@ -362,7 +362,6 @@ def _save_baseline(session: Session, result: ComparisonResult, file: Path, earli
     listed_at = min(inventory.taken_at for inventory in inventories_of(report.readings))
     dropped = list(_dropped_keys(session, result, file))
     save_baseline(file, make_baseline(report.readings, listed_at))
-    session.out.say(f"Saved the baseline in {file}")
     for keys in dropped:
         session.out.say(f"warning: {file} no longer has {keys}")
     if not keys_changed:

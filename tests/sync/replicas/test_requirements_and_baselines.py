@@ -81,8 +81,3 @@ def test_no_key_is_called_missing_if_no_replica_can_be_read(baseline):
     assert "missing" not in ran.out
     assert "No keys were compared with the baseline" in ran.out
     assert ran.code != ExitCode.OK
-
-
-@pytest.mark.parametrize(("keys", "saved"), [([FIRST, *OTHERS], True), (OTHERS, False)])
-def test_a_check_says_that_it_has_saved_the_baseline(baseline, keys, saved):
-    assert (f"Saved the baseline in {baseline}" in check_and_save(keys, baseline, baseline).err) is saved
