@@ -212,7 +212,7 @@ def test_the_advice_makes_a_host_serve_the_cluster(lab: OriginalAndCopy) -> None
     for host in HOSTS:
         lab.point(host, lab.copy)
     advice = hsmctl(f"user list {lab.original}", UNKNOWN).err.rpartition("hsmctl ")[2]
-    hsmctl(advice)
+    hsmctl(advice.replace("HOST", "app1"))
     assert data(f"user list {lab.original}", "host") == "app1"
 
 

@@ -247,6 +247,6 @@ async def test_key_sync_has_no_tick_while_a_crypto_user_is_locked(folder):
         await stage.sees("✓ Key sync")
         for name in ("crypto_user", "ann"):
             for users in world.contents.users.values():
-                users[name] = replace(users[name], locked=True)
+                users[name] = replace(users[name], failures=5)
             await next_check(stage, world)
             assert "? Key sync" in stage.text
