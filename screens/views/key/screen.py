@@ -316,7 +316,7 @@ class KeyScreen(ClusterOrTokenScreen):
     commands: ClassVar[tuple[UiCommand, ...]] = (*ClusterOrTokenScreen.commands, *KEYS, CHECK, *REPORTS, TEST_TOKEN)
     reload_logs_in = True
     reload_seconds = 120.0
-    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, DESCRIBE, DELETE, IMPORT, ROTATE, FILTER)
+    main_commands: ClassVar[tuple[UiCommand, ...]] = (GENERATE, USE, EXPORT, DESCRIBE, DELETE, IMPORT, FILTER)
     split = "-beside"
     own: OwnData[ReplicaListing]
     """Loads the listing in the background, and passes partial and complete results to the table."""
