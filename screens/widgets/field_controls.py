@@ -112,8 +112,13 @@ class Choice(RadioSet):
 
     def take(self) -> None:
         """Select the option under the cursor."""
-        if self._under_cursor != self.value:
+        if self.has_moved:
             self.choose(self._under_cursor)
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether the cursor is on another option than the selected one."""
+        return self._under_cursor != self.value
 
     @property
     def _under_cursor(self) -> str:

@@ -169,6 +169,15 @@ class FieldList(VerticalGroup):
             self.screen.set_focus(self.controls[missing[0].name])
         return bool(missing)
 
+    def take_pick(self) -> bool:
+        """Accept the entry to which the user has moved a list's cursor; return False if there is none."""
+        control = self.screen.focused
+        if not (isinstance(control, Picker | Choice) and control.has_moved):
+            return False
+        control.take()
+        self.follow_edits()
+        return True
+
     def check_action(self, action: str, _: tuple[object, ...]) -> bool:
         """Enable Escape only while the user has opened a list, and Enter only in a field.
 

@@ -195,7 +195,10 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         keys for the window that opens next.
         """
         if not self.has_class(COVER):
+            has_changed = self._fields.take_pick()
             self._draw()  # text that was typed ahead may not be drawn yet
+            if has_changed and not self._form.plans:  # no plan would show the new command before it runs
+                return
             self.add_class(COVER, update=False)
             self.send()
 

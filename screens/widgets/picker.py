@@ -80,6 +80,8 @@ class Picker(Input):
         """The entries of the list; none while it is closed."""
         self.list_was_used = False
         """Whether the list is open because of a key, and not just because the value is missing."""
+        self.has_moved = False
+        """Whether the user has put the cursor on its entry. Typing highlights one too, which is only a guess."""
         self._cursor: int | None = None
         self._listed_for = value
         self._completion = Completion(self._completions)
@@ -158,6 +160,7 @@ class Picker(Input):
         if not 0 <= cursor < len(self.matches):
             return False
         self._show(self.matches, cursor, used=True)
+        self.has_moved = True
         return True
 
     def take(self, index: int | None = None) -> bool:
@@ -253,6 +256,7 @@ class Picker(Input):
     def _show(self, matches: Sequence[Pick], cursor: int | None = None, *, used: bool = False) -> None:
         """Show these entries, or close the list if there are none. `used` says that a key press opened it."""
         self._listed_for = self.value
+        self.has_moved = False
         if matches or self.matches:
             self.matches = matches
             self._cursor = cursor

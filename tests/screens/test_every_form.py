@@ -11,7 +11,7 @@ from support.screens.stage import PATIENCE, Stage, opened
 from support.world import CLUSTER, World, aes, aws_context, made_keys, three_hsms
 
 from hsmctl.app import forms
-from hsmctl.app.form_fields import Field, Form, FormAnswer, command_arguments, prepare_initial_form
+from hsmctl.app.form_fields import Field, Form, FormAnswer, Pick, command_arguments, prepare_initial_form
 from hsmctl.app.root import MODULES
 from hsmctl.base.errors import UsageError
 from hsmctl.base.marks import Mark
@@ -110,7 +110,6 @@ async def fill_and_submit(stage, situation):
         window.set_focus(lists[0])
         if isinstance(lists[0], Picker):
             await stage.pilot.press("end", "right")
-        lists[0].move(1)
     await stage.pilot.pause()
     window.query("PickList").set(display=False)  # it may cover the command line
     await stage.pilot.pause()
@@ -139,6 +138,31 @@ async def test_every_form_runs_what_it_shows(is_own, monkeypatch, tmp_path):
                 words = await fill_and_submit(Stage(app, pilot), situation)
                 assert ran.pop() == words
                 assert {value for (value,) in situation.filled.values()} <= set(words)
+
+
+@pytest.mark.parametrize(
+    ("keys", "plans", "ran"),
+    [
+        (["ctrl+j"], False, ["partner"]),
+        (["down", "ctrl+j"], False, []),
+        (["down", "ctrl+j", "ctrl+j"], False, ["partner10"]),
+        (["down", "ctrl+j"], True, ["partner10"]),
+        (["down", "backspace", "ctrl+j"], False, ["partne"]),
+    ],
+)
+async def test_an_entry_counts_if_the_user_has_moved_there_and_is_shown_before_it_runs(keys, plans, ran):
+    field = Field(name="key", label="Key", picks=(Pick("partner1"), Pick("partner10")))
+    form = Form(path=("try",), title="Try", help="", fields=(field,), changes=False, plans=plans)
+    submitted = []
+    async with opened() as stage:
+        await stage.app.push_screen(
+            FormWindow(form, {}, lambda values: submitted.extend(values["key"]) or FormAnswer())
+        )
+        await stage.sees("Key")
+        for key in (*"partner", *keys):
+            await stage.press(key)
+        await stage.settle()
+    assert submitted == ran
 
 
 def test_no_form_guesses_what_its_command_requires():
