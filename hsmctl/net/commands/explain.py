@@ -221,7 +221,7 @@ def _monitoring_case(row: PairRow) -> Case:
     lines = [
         line
         for finding in row.deciding_findings
-        for line in (f"{finding.code}: {finding.sentence}", f"fix: {finding.fix}")
+        for line in (f"{finding.code}: {finding.sentence}", "fix: " + finding.fix)
     ]
     labels = {"client": row.client_label, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(lines))
