@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Backup, Cluster
@@ -85,7 +86,7 @@ class ClientReach:
     """The peerings, VPN tunnels and Direct Connect interfaces of each client."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Facts:
     """All facts about one cluster; None means that a fact was not requested."""
 
@@ -194,7 +195,7 @@ class Facts:
         required = RequiredUsers.of(self.checked_users, self.accepted_users)
         return last_sufficient_check(value_or(self.memory, Memory()).observations, required)
 
-    @property
+    @cached_property
     def situation(self) -> Situation:
         """The facts from which `sync/rules/next_steps.py` decides the next step for each problem."""
         series = self.coverage.value.evidence.series if isinstance(self.coverage, Ok) else {}
