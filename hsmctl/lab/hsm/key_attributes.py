@@ -63,13 +63,6 @@ FLAGS: Mapping[str, int] = {
     "wrap-with-trusted": 0x210,
 }
 """The boolean attributes, by their names in cloudhsm-cli."""
-_CURVES = {
-    "SECP224R1": "secp224r1",
-    "SECP256R1": "secp256r1",
-    "SECP384R1": "secp384r1",
-    "SECP521R1": "secp521r1",
-    "SECP256K1": "secp256k1",
-}
 
 
 def reference(name: str) -> str:
@@ -151,6 +144,6 @@ def _type_specific_attributes(
         return {
             "key-length-bytes": len(point) if is_public else len(point) + 65,
             "ec-point": f"0x{point.hex()}",
-            "curve": _CURVES[curve_name(stored, token_key)],
+            "curve": curve_name(stored, token_key),
         }
     return {"key-length-bytes": len(material)}

@@ -35,6 +35,7 @@ from hsmctl.lab.hsm.object_file import (
     AttributeEncoding,
     StoredObject,
 )
+from hsmctl.lab.hsm.offered import CURVES
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -49,14 +50,6 @@ _PUBLIC_EXPONENT = 65537
 _CHECK_VALUE_BYTES = 3
 _BLOCK = 16
 _PAIR_CLASSES = (CKO_PUBLIC_KEY, CKO_PRIVATE_KEY)
-_CURVES = {
-    bytes.fromhex("06082a8648ce3d030107"): "SECP256R1",
-    bytes.fromhex("06052b81040021"): "SECP224R1",
-    bytes.fromhex("06052b81040022"): "SECP384R1",
-    bytes.fromhex("06052b81040023"): "SECP521R1",
-    bytes.fromhex("06052b8104000a"): "SECP256K1",
-}
-"""The curve's class name in `cryptography`, by CKA_EC_PARAMS."""
 
 
 def decrypt_attribute(stored: StoredObject, attribute: int, token_key: bytes) -> bytes:
@@ -157,8 +150,9 @@ def raw_point(octets: bytes) -> bytes:
 
 
 def curve_name(stored: StoredObject, token_key: bytes) -> str:
-    """The class name of a key's curve in `cryptography`; empty if the lab does not support it."""
-    return _CURVES.get(decrypt_attribute(stored, CKA_EC_PARAMS, token_key), "")
+    """The SEC 2 name of a key's curve; empty if the lab does not support it."""
+    curve = CURVES.get(decrypt_attribute(stored, CKA_EC_PARAMS, token_key))
+    return curve.sec_name if curve else ""
 
 
 def _integer_attribute(stored: StoredObject, attribute: int, token_key: bytes) -> int:
@@ -283,10 +277,9 @@ def _named_curve(parameters: bytes) -> ec.EllipticCurve:
     """The curve of a key with these CKA_EC_PARAMS."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    name = _CURVES.get(parameters)
-    if name is None:
+    if parameters not in CURVES:
         raise Conflict("key type not supported", "the lab supports AES, RSA and EC keys", "choose another key")
-    curve: ec.EllipticCurve = getattr(ec, name)()
+    curve: ec.EllipticCurve = getattr(ec, CURVES[parameters].sec_name.upper())()
     return curve
 
 

@@ -27,7 +27,6 @@ from functools import cached_property, lru_cache, partial
 from inspect import signature
 from traceback import print_exc
 
-from hsmctl.agent.curves import NAMES_BY_PARAMS
 from hsmctl.agent.inventory import Module, Refused
 from hsmctl.lab.client.configuration_file import Installation, LibrarySettings, library_settings
 from hsmctl.lab.folder import LabFolder, NodeFolder
@@ -55,8 +54,8 @@ from hsmctl.lab.hsm.library_pairs import ADDED, PairValues
 from hsmctl.lab.hsm.library_search import LibrarySearch
 from hsmctl.lab.hsm.library_templates import CERTIFICATE, PRIVATE, PUBLIC, SECRET, ClassAndKeyType, TemplateUse
 from hsmctl.lab.hsm.object_names import ObjectNames
+from hsmctl.lab.hsm.offered import CURVES
 from hsmctl.lab.hsm.record import NodeRecord
-from hsmctl.token.rules.algorithms import ORDER_BYTES
 from hsmctl.token.rules.mechanism import LAB_MODEL
 
 _MAX_CERTIFICATES = 60
@@ -558,8 +557,8 @@ class EmulatedLibrary:
                 operation.length = size
                 self._check_result(use, operation)
         if address and (use, operation.mechanism) == ("Sign", mechanisms.ECDSA) and self._cluster.checks_hashes:
-            curve = NAMES_BY_PARAMS[(self._softhsm.read(session, operation.key, Cka.EC_PARAMS) or b"").hex()]
-            if why_too_weak(size, 8 * ORDER_BYTES[curve]):
+            curve = CURVES[self._softhsm.read(session, operation.key, Cka.EC_PARAMS) or b""]
+            if why_too_weak(size, curve.bits):
                 raise CallFailed(EmulatedCkr.FUNCTION_FAILED)
 
     def _oaep(self, use: str, session: int, operation: _Operation, data: bytes) -> bytes:

@@ -32,7 +32,7 @@ from hsmctl.lab.hsm.library_calls import (
     pack_ulongs,
 )
 from hsmctl.lab.hsm.library_templates import AES, GENERIC, SECRET, ClassAndKeyType
-from hsmctl.token.rules.key import SIZES, KeyKind
+from hsmctl.lab.hsm.offered import AES_BITS
 from hsmctl.token.rules.mechanism import Mechanism as Padding
 from hsmctl.token.rules.rsa_padding import oaep_message
 
@@ -256,7 +256,7 @@ class KeyWraps:
             )
             return
         value = self._unwrap_bytes(mechanism, unwrapping_key, data)
-        if form.key_type == AES and str(8 * len(value)) not in SIZES[KeyKind.AES]:
+        if form.key_type == AES and 8 * len(value) not in AES_BITS:
             raise CallFailed(EmulatedCkr.ATTRIBUTE_VALUE_INVALID)
         if form.object_class == SECRET:
             self._softhsm.call("C_CreateObject", self._session, {**template, Cka.VALUE: value}, handle_address)

@@ -10,8 +10,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from hsmctl.agent.curves import NAMES_BY_PARAMS
 from hsmctl.lab.hsm.library_calls import NO, YES, CallFailed, Cka, EmulatedCkr, Template, number_of
+from hsmctl.lab.hsm.offered import CURVES, GENERIC_BYTES, RSA_BITS
 
 CERTIFICATE = 1
 PUBLIC = 2
@@ -24,9 +24,6 @@ DES3 = 0x15
 AES = 0x1F
 EDWARDS = 0x40
 ED25519 = bytes.fromhex("06032b6570")
-_CURVES = {bytes.fromhex(der) for der, name in NAMES_BY_PARAMS.items() if not name.endswith("25519")}
-_RSA_BITS = range(2048, 4097, 256)
-_GENERIC_BYTES = range(1, 801)
 _FIPS_GENERIC_BYTES = 14
 """UNCONFIRMED: 1 byte is known to fail in FIPS mode and 16 to work; 112 bits is NIST's minimum."""
 _USES = (Cka.ENCRYPT, Cka.DECRYPT, Cka.WRAP, Cka.UNWRAP, Cka.SIGN, Cka.VERIFY, Cka.DERIVE)
@@ -132,14 +129,14 @@ def _check_type(call: TemplateUse, form: ClassAndKeyType, template: Template, *,
     length = len(template[Cka.VALUE]) if Cka.VALUE in template else number_of(template.get(Cka.VALUE_LEN))
     if form.key_type == RSA:
         bits = int.from_bytes(template.get(Cka.MODULUS, b"")).bit_length() or number_of(template.get(Cka.MODULUS_BITS))
-        is_offered = bits is None or bits in _RSA_BITS
+        is_offered = bits is None or bits in RSA_BITS
         is_function_failed = not is_offered and (call, form.object_class) == (TemplateUse.CREATE, PRIVATE)
     elif form.key_type == EC:
         curve = template.get(Cka.EC_PARAMS)
-        is_offered = curve in (None, *_CURVES) or (curve == ED25519 and call is TemplateUse.GENERATE and not fips)
+        is_offered = curve in (None, *CURVES) or (curve == ED25519 and call is TemplateUse.GENERATE and not fips)
         is_function_failed = False
     elif form.key_type == GENERIC:
-        is_offered = length is None or length in _GENERIC_BYTES
+        is_offered = length is None or length in GENERIC_BYTES
         is_function_failed = fips and length is not None and length < _FIPS_GENERIC_BYTES
     else:
         is_offered = form.key_type == DES3 or (form.key_type == AES and length in (None, 16, 24, 32))

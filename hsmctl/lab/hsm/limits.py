@@ -1,7 +1,6 @@
 """Enforces the limits of CloudHSM that SoftHSM lacks: key sizes, and the numbers of keys and users.
 
-An emulated HSM runs these checks before it creates a key or user. The numbers are from the user guide (AWS CloudHSM
-quotas). They apply to a cluster, and so to each of its HSMs, which have the same contents. Both keys of a pair count,
+The quotas apply to a cluster, and so to each of its HSMs, which have the same contents. Both keys of a pair count,
 because each has a handle; AWS does not document this.
 
 A `key_request` describes the new key by its `kind`, such as RSA, and its `size`; the kinds in `PAIRED` are key pairs.
@@ -16,11 +15,19 @@ from typing import Any
 from hsmctl.agent.inventory import Refused
 from hsmctl.base.errors import Conflict
 from hsmctl.lab.hsm.object_file import CKA_CLASS, CKO_PRIVATE_KEY, CKO_PUBLIC_KEY, IncompleteObject
+from hsmctl.lab.hsm.offered import AES_BITS, EC_PARAMS, GENERIC_BYTES, RSA_BITS, Capacity
 from hsmctl.lab.hsm.softhsm import object_files, read_object
 from hsmctl.lab.hsm.user import HsmUsers
-from hsmctl.token.rules.hsm_limits import limits as limits
-from hsmctl.token.rules.hsm_types import Limits as Limits
-from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind
+from hsmctl.token.rules.key import PAIRED, KeyKind
+
+_SIZES = {
+    KeyKind.AES: [str(bits) for bits in AES_BITS],
+    KeyKind.RSA: [str(bits) for bits in RSA_BITS],
+    KeyKind.EC: list(EC_PARAMS),
+    KeyKind.GENERIC: [str(8 * count) for count in GENERIC_BYTES],
+    KeyKind.ED25519: ["Ed25519"],
+    KeyKind.ML_DSA: ["ML-DSA-44", "ML-DSA-65", "ML-DSA-87"],
+}
 
 
 def check_size(key_request: Mapping[str, Any]) -> None:
@@ -29,11 +36,11 @@ def check_size(key_request: Mapping[str, Any]) -> None:
     size = key_request.get("size")
     if kind == KeyKind.X25519:
         raise Refused("CKR_CURVE_NOT_SUPPORTED", "CloudHSM makes no X25519 keys")
-    if kind in set(KeyKind) and size not in SIZES[KeyKind(kind)]:
+    if kind in set(KeyKind) and size not in _SIZES[KeyKind(kind)]:
         raise Refused("CKR_KEY_SIZE_RANGE", f"CloudHSM makes no {kind} key of size {size}")
 
 
-def check_user_fits(users: HsmUsers, hsm_limits: Limits) -> None:
+def check_user_fits(users: HsmUsers, hsm_limits: Capacity) -> None:
     """Check that the HSM can have one more user."""
     if len(users.all()) >= hsm_limits.users:
         raise Conflict("cannot add a user", f"an HSM of this type holds {hsm_limits.users} users", "delete one first")
@@ -42,7 +49,7 @@ def check_user_fits(users: HsmUsers, hsm_limits: Limits) -> None:
 class KeyLimits:
     """Checks the number of keys on one HSM."""
 
-    def __init__(self, tokens: Path, most: Limits) -> None:
+    def __init__(self, tokens: Path, most: Capacity) -> None:
         """Check against the limits `most`.
 
         `tokens` is the folder of the HSM's SoftHSM tokens, with a file for each key.

@@ -10,7 +10,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Mapping
 
-from hsmctl.agent.curves import EC_CURVES
 from hsmctl.lab.hsm import key_attributes
 from hsmctl.lab.hsm.key_value import Values, new_ec_pair, new_rsa_pair, secret_check_value, stored_values
 from hsmctl.lab.hsm.object_file import (
@@ -30,6 +29,7 @@ from hsmctl.lab.hsm.object_file import (
     boolean_attribute,
     number_attribute,
 )
+from hsmctl.lab.hsm.offered import EC_PARAMS
 from hsmctl.token.rules.key import CLASSES, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import HALVES, attributes_for
 
@@ -88,7 +88,7 @@ def new_objects(spec: KeySpec, token_key: bytes) -> tuple[StoredObject, ...]:
         (public, private) = new_rsa_pair(int(spec.size))
         size = {_CKA_MODULUS_BITS: int(spec.size)}
     else:
-        (public, private) = new_ec_pair(EC_CURVES[spec.size].oid)
+        (public, private) = new_ec_pair(EC_PARAMS[spec.size])
         size = {}
     return (
         _build_object(spec, CKO_PUBLIC_KEY, size, public, token_key),

@@ -25,12 +25,12 @@ from hsmctl.lab.hsm.library import EmulatedLibrary
 from hsmctl.lab.hsm.limits import KeyLimits, check_size
 from hsmctl.lab.hsm.module_lock import ModuleLock, RestartLock
 from hsmctl.lab.hsm.object_names import ObjectNames
+from hsmctl.lab.hsm.offered import capacity_of
 from hsmctl.lab.hsm.outbox import ChangeReport, Outbox
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import change_times, module_path, object_files, remove_object, remove_shared_copies
 from hsmctl.lab.hsm.token_copy import copy_tokens
 from hsmctl.lab.hsm.user import HsmUsers
-from hsmctl.token.rules.hsm_limits import limits
 
 REPLICATION_SECONDS = 2.0
 """The longest that the reply to a client's request waits for its changes to reach the other HSMs."""
@@ -73,7 +73,7 @@ class Node:
         self.library = EmulatedLibrary(
             folder, self.record, self.keyring, self.names, self._sessions_of_others, send_event
         )
-        self.key_limits = KeyLimits(folder.tokens, limits(self.record.place.hsm_type))
+        self.key_limits = KeyLimits(folder.tokens, capacity_of(self.record.place.hsm_type))
         self.delay = 0.0
         """Seconds by which every answer is delayed."""
         self.send_event = send_event

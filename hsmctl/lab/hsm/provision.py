@@ -21,11 +21,11 @@ from pathlib import Path
 
 from hsmctl.lab.folder import NodeFolder, write_private
 from hsmctl.lab.hsm.limits import check_user_fits
+from hsmctl.lab.hsm.offered import capacity_of
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import TOKEN_OBJECT, make_token, token_object
 from hsmctl.lab.hsm.token_copy import add_lock_files
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
-from hsmctl.token.rules.hsm_limits import limits
 
 _PROGRAM_CLONE_SLOT = 0x10001
 """The slot id of a program clone's token. SoftHSM takes it from the last eight hex digits of the serial number."""
@@ -93,7 +93,7 @@ def add_crypto_user(folder: NodeFolder, name: str, password: str) -> None:
     """
     users = HsmUsers(folder.users)
     users.check_free(name)
-    check_user_fits(users, limits(NodeRecord.read(folder).place.hsm_type))
+    check_user_fits(users, capacity_of(NodeRecord.read(folder).place.hsm_type))
     # The user is added last, so an interruption can only leave a token without a user.
     add_token(folder, name.lower())
     users.add(name, UserRole.CRYPTO_USER, password)

@@ -16,12 +16,13 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm.key_value import decrypt_attribute
 from hsmctl.lab.hsm.keyring import Keyring
-from hsmctl.lab.hsm.limits import KeyLimits, limits
+from hsmctl.lab.hsm.limits import KeyLimits
 from hsmctl.lab.hsm.new_objects import new_objects
 from hsmctl.lab.hsm.object_file import CKA_LABEL, StoredObject
+from hsmctl.lab.hsm.offered import AES_BITS, capacity_of
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.softhsm import write_object
-from hsmctl.token.rules.key import PAIRED, SIZES, KeyKind, KeySpec
+from hsmctl.token.rules.key import PAIRED, KeyKind, KeySpec
 from hsmctl.token.rules.key_purpose import Purpose, attributes_for
 
 _AES_PURPOSES = {
@@ -68,7 +69,7 @@ def write_seed_keys(folder: NodeFolder, user: str, count: int) -> Iterator[tuple
         for key in keyring.visible_keys(user)
         if key.owner == user
     }
-    key_limits = KeyLimits(folder.tokens, limits(record.place.hsm_type))
+    key_limits = KeyLimits(folder.tokens, capacity_of(record.place.hsm_type))
     # One key more than the HSM can hold is enough to make `_check_room` fail.
     missing = [
         spec for spec in seed_specs(min(count, key_limits.most.keys + 1)) if (spec.label, False) not in existing_files
@@ -107,4 +108,4 @@ def _seed_kind(number: int) -> tuple[KeyKind, str]:
         return KeyKind.RSA, "2048"
     if number % 8 in (2, 5) and number < _ONLY_AES_FROM:
         return KeyKind.EC, _CURVES[number // 8 % len(_CURVES)]
-    return KeyKind.AES, SIZES[KeyKind.AES][number % 3]
+    return KeyKind.AES, str(AES_BITS[number % 3])

@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
+from hsmctl.agent.curves import EC_CURVES
 from hsmctl.agent.inventory import Refused
 from hsmctl.base.errors import Conflict
-from hsmctl.lab.hsm.limits import KeyLimits, check_user_fits
+from hsmctl.lab.hsm.limits import KeyLimits, check_size, check_user_fits
 from hsmctl.lab.hsm.object_file import CKA_CLASS, Attribute, AttributeEncoding, StoredObject, serialize
+from hsmctl.lab.hsm.offered import EC_PARAMS, Capacity, capacity_of
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.token.rules.hsm_limits import limits
 from hsmctl.token.rules.hsm_types import Limits
+from hsmctl.token.rules.key import SIZES, KeyKind
 
 pytestmark = pytest.mark.extended
 
 AES, EC = {"kind": "aes"}, {"kind": "ec"}
-FEW = Limits(keys=5, asymmetric=4, users=3)
+FEW = Capacity(keys=5, asymmetric=4, users=3)
 
 
 def put(tokens: Path, user: str, **classes: int) -> None:
@@ -37,6 +41,23 @@ def test_the_documented_quotas() -> None:
     assert limits("hsm1.medium") == Limits(keys=3_300, asymmetric=3_300, users=250)
 
 
+@pytest.mark.parametrize("hsm_type", ["hsm1.medium", "hsm2m.medium"])
+def test_the_lab_and_hsmctl_agree_on_the_quotas(hsm_type):
+    assert capacity_of(hsm_type)._asdict() == asdict(limits(hsm_type))
+
+
+def test_the_lab_and_hsmctl_agree_on_the_curves():
+    assert {name: curve.oid for name, curve in EC_CURVES.items()} == EC_PARAMS
+
+
+@pytest.mark.parametrize("kind", sorted(set(KeyKind) - {KeyKind.X25519}))
+def test_the_lab_takes_each_size_that_hsmctl_offers_and_refuses_another(kind):
+    for size in SIZES[kind]:
+        check_size({"kind": kind, "size": size})
+    with pytest.raises(Refused):
+        check_size({"kind": kind, "size": "7"})
+
+
 def test_keys_of_all_users_fill_an_hsm(tmp_path: Path) -> None:
     put(tmp_path, "one", a=4, b=4)
     put(tmp_path, "two", c=4, d=4)
@@ -50,7 +71,7 @@ def test_keys_of_all_users_fill_an_hsm(tmp_path: Path) -> None:
 
 def test_key_pairs_have_a_separate_limit(tmp_path: Path) -> None:
     put(tmp_path, "one", a=2, b=3, secret=4)
-    key_limits = KeyLimits(tmp_path, Limits(keys=6, asymmetric=4, users=3))
+    key_limits = KeyLimits(tmp_path, Capacity(keys=6, asymmetric=4, users=3))
     key_limits.check(EC)
     put(tmp_path, "one", c=2)
     with pytest.raises(Refused, match="4 asymmetric"):

@@ -6,11 +6,11 @@ from hsmctl.base.errors import DeviceError
 from hsmctl.lab.folder import NodeFolder
 from hsmctl.lab.hsm import provision
 from hsmctl.lab.hsm.key_value import public_part
+from hsmctl.lab.hsm.offered import capacity_of
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.seed_keys import seed_specs, write_seed_keys
 from hsmctl.lab.hsm.softhsm import object_files, read_object, remove_object
 from hsmctl.lab.hsm_processes import HsmPlace
-from hsmctl.token.rules.hsm_limits import limits
 from hsmctl.token.rules.key import PAIRED
 
 pytestmark = pytest.mark.extended
@@ -44,4 +44,4 @@ def test_too_many_keys_are_refused_before_the_first_is_written(folder):
 
 
 def test_the_pairs_stay_below_the_limit_of_asymmetric_keys():
-    assert 2 * sum(spec.kind in PAIRED for spec in seed_specs(10_000)) <= limits("hsm2m.medium").asymmetric
+    assert 2 * sum(spec.kind in PAIRED for spec in seed_specs(10_000)) <= capacity_of("hsm2m.medium").asymmetric

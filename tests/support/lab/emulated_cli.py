@@ -27,10 +27,10 @@ from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import OPERATIONS
 from hsmctl.lab.hsm.limits import KeyLimits
 from hsmctl.lab.hsm.module_lock import RestartLock
+from hsmctl.lab.hsm.offered import capacity_of
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, UserRole
 from hsmctl.lab.hsm_processes import HsmPlace
-from hsmctl.token.rules.hsm_limits import limits
 
 PASSWORD = "correct horse"
 ADMIN = {"CLOUDHSM_ROLE": "admin", "CLOUDHSM_PIN": f"admin:{PASSWORD}"}
@@ -46,7 +46,7 @@ class FakeNode:
         self.record = NodeRecord(
             place=HsmPlace(cluster_id="cluster-a", hsm_id=path.name, zone="us-east-1a", address=address), token_key="00"
         )
-        self.key_limits = KeyLimits(self.folder.tokens, limits("hsm2m.medium"))
+        self.key_limits = KeyLimits(self.folder.tokens, capacity_of("hsm2m.medium"))
         self.restart_lock = RestartLock()
         self.events: list[Mapping[str, object]] = []
         self.owned: dict[str, int] = {}
