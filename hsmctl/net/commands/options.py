@@ -263,7 +263,11 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
     warnings = [f"not checked: {hsm.hsm_id} is {hsm.state.upper()}" for hsm in absent_hsms]
     if not net_options.typed_clients:
         hosts_of_other_clusters = session.connection.use(ExpectedClients).hosts_of_other_clusters(cluster)
-        warnings += [f"not checked: {host} serves {served_id}" for host, served_id in hosts_of_other_clusters.items()]
+        warnings += [
+            f"not checked: {entry.name} serves {hosts_of_other_clusters[entry.name]}"
+            for entry in session.connection.context_of(cluster).clients
+            if entry.name in hosts_of_other_clusters
+        ]
     if not collection.consistent:
         warnings.append("some network data was read more than 30 s apart; if it was changing, run this again")
     # A collected snapshot always selects an HSM (`asked`); that counts only if --hsm named it.
