@@ -127,7 +127,7 @@ def test_a_job_raises_no_alarm_and_hides_no_fault(job: Job, monitors: Monitors, 
         if is_alarm_right:
             world.type(EVERY_CHECK, machine)
         is_alarm_right = any(applies(world, monitors) for applies in RIGHT_ALARMS)
-        alarms = watch.look()
+        alarms = watch.look(has_passwords=not password_is_not_in_its_place(world, monitors))
         if not is_alarm_right:
             false_alarms.extend(alarms)
 

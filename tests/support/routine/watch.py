@@ -63,8 +63,11 @@ class Watch:
         """Whether something has changed since the last look, or that is long ago."""
         return self._present() != self._seen or self._world.clock.monotonic() - self._seen_at >= _LONGEST_PAUSE
 
-    def look(self) -> list[str]:
-        """Run the monitors, and return their alarms. Every second look runs them over a fault too."""
+    def look(self, *, has_passwords: bool = True) -> list[str]:
+        """Run the monitors, and return their alarms. Every second look runs them over a fault too.
+
+        Without its owner's password nobody can see a key. The monitors must then say that they did not check it.
+        """
         self._seen = self._present()
         self._seen_at = self._world.clock.monotonic()
         lines = list(IN_TURN) if self._is_thorough else [next(self._turns)]
@@ -72,7 +75,7 @@ class Watch:
             lines.append(EVERY_CHECK)
         answers = {line: self._read(line) for line in dict.fromkeys((*lines, CRON_LINE, "status"))}
         for fault in FAULTS if self._is_thorough else next(self._faults):
-            self._try_fault(fault)
+            self._try_fault(fault, may_be_unseen=fault is differing_key and not has_passwords)
         return [f"{line} -> {ran.code}\n{ran.out}{ran.err}" for line, ran in answers.items() if ran.code]
 
     def check_baseline(self) -> None:
@@ -87,7 +90,7 @@ class Watch:
         world = self._world
         return repr((world.finished_steps, world.plane.held, world.clients.hosts, world.contents.keys))
 
-    def _try_fault(self, fault) -> None:
+    def _try_fault(self, fault, *, may_be_unseen: bool) -> None:
         """Check a faulty cluster on a copy of the machine and the bucket, so that the job never learns of it."""
         world = self._world
         objects = dict(world.bucket.objects)
@@ -97,7 +100,8 @@ class Watch:
         with fault(world) as expected:
             for line, name in expected.items():
                 ran = world.type(line, copy.name)
-                if not (ran.code and name in ran.out):
+                is_unseen = may_be_unseen and "Its keys were not checked" in ran.out
+                if not (ran.code and (name in ran.out or is_unseen)):
                     self.missed.append(f"{fault.__name__}: {line} -> {ran.code}\n{ran.out}{ran.err}")
         world.bucket.objects = objects
         shutil.rmtree(copy)
