@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
@@ -62,7 +63,7 @@ class FaultyHsm:
         purchases = situation.actions.purchases if self._is_spare else self._recent_purchases
         purposes = {purchase.hsm_id: purchase.replaces for purchase in purchases}
         replacements = []
-        for other in existing_hsms(situation.cluster):
+        for other in self._hsms:
             if other.hsm_id == self.hsm.hsm_id or other in situation.failed_hsms:
                 continue
             if purposes.get(other.hsm_id):
@@ -78,7 +79,7 @@ class FaultyHsm:
     @property
     def was_bought_in_vain(self) -> bool:
         """Whether an HSM was just bought for this fault and does not serve, or this HSM is such a one."""
-        present_ids = {hsm.hsm_id for hsm in existing_hsms(self.situation.cluster)}
+        present_ids = {hsm.hsm_id for hsm in self._hsms}
         return not self.replacements and any(
             purchase.replaces in present_ids and self.hsm.hsm_id in (purchase.replaces, purchase.hsm_id)
             for purchase in self._recent_purchases
@@ -89,7 +90,11 @@ class FaultyHsm:
         """Whether the hold is for this fault. One for a key that another HSM lacks also keeps a failed HSM."""
         return self.situation.is_held_for_open_keys and (bool(self.lacked_keys) or not self.has_failed)
 
-    @property
+    @cached_property
+    def _hsms(self) -> Sequence[Hsm]:
+        return existing_hsms(self.situation.cluster)
+
+    @cached_property
     def _is_spare(self) -> bool:
         return self.situation.has_spare((self.hsm.hsm_id,))
 
@@ -113,7 +118,7 @@ class FaultyHsm:
 
     def _has_joined_for_keys(self, other: Hsm) -> bool:
         """Return whether it has enlarged the cluster since a key was found missing."""
-        size = sum(not hsm.creation_failed for hsm in existing_hsms(self.situation.cluster))
+        size = sum(not hsm.creation_failed for hsm in self._hsms)
         return any(
             0 < len(finding.first_hsms) < size and other.hsm_id not in finding.first_hsms for finding in self._findings
         )
@@ -147,10 +152,8 @@ class FaultyHsm:
         was_ordered = any(purchase.hsm_id == other.hsm_id for purchase in situation.actions.purchases)
         if was_ordered or situation.in_sync_at(self.hsm.hsm_id, other.hsm_id) != NEVER:
             return False
-        hsms = existing_hsms(situation.cluster)
-        older_hsms = [hsm for hsm in hsms if hsm != other]
-        working_zones = {hsm.zone for hsm in hsms if hsm not in situation.failed_hsms}
-        if len(working_zones) < min(2, len({hsm.zone for hsm in older_hsms})):
+        older_ids = {hsm.hsm_id for hsm in self._hsms} - {other.hsm_id}
+        if not any(check.at >= since and {*check.scope.hsms} == older_ids for check in situation.observations):
             return False
-        older_ids = {hsm.hsm_id for hsm in older_hsms}
-        return any(check.at >= since and {*check.scope.hsms} == older_ids for check in situation.observations)
+        working_zones = {hsm.zone for hsm in self._hsms if hsm not in situation.failed_hsms}
+        return len(working_zones) >= min(2, len({hsm.zone for hsm in self._hsms if hsm.hsm_id in older_ids}))

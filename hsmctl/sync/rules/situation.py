@@ -200,9 +200,9 @@ class Situation:
         """Whether only the keys of KMS were not listed, which no stored password can change."""
         return self.unlisted_owners == (KMS_USER,)
 
-    @property
+    @cached_property
     def failed_hsms(self) -> list[Hsm]:
-        """Return the degraded and unhealthy HSMs."""
+        """The degraded and unhealthy HSMs."""
         return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
 
     @property
