@@ -180,10 +180,11 @@ class RemovalCheck(Service):
     def _with_earlier_counts(self, guard: RepairGuard) -> RepairGuard:
         situation = guard.faulty.situation
         hsm_id = guard.faulty.hsm.hsm_id
-        since = situation.in_sync_at(hsm_id)
-        read = partial(self.use(SafetyChecks).counts_after_last_change, situation.cluster, hsm_id, since=since)
+        read = partial(self.use(SafetyChecks).counts_after_last_change, situation.cluster, hsm_id)
         try:
-            return replace(guard, earlier_keys=read(KEY_METRIC), earlier_free_users=read(USER_METRIC))
+            keys = read(KEY_METRIC, guard.keys_cleared_at)
+            free_users = read(USER_METRIC, situation.in_sync_at(hsm_id))
+            return replace(guard, earlier_keys=keys, earlier_free_users=free_users)
         except HsmctlError as error:
             return replace(guard, risks=replace(guard.risks, failure=guard.risks.failure or str(error)))
 

@@ -188,7 +188,55 @@ def test_a_missing_key_hides_no_last_copy_on_a_dead_hsm_that_was_never_read(inci
     incident.cluster.create_key(incident.faulty, "cu_ops")
     incident.sleep(5 * MINUTE)
     incident.die()
-    incident.assert_stopped(incident.repair(), "yet last counted as many", bought=1)
+    incident.assert_stopped(incident.repair(), "lacked more keys than", bought=1)
+
+
+def lack_and_check(incident, names, hsm_ids):
+    for name in names:
+        incident.cluster.lose(name, hsm_ids)
+    incident.sleep(HOUR)
+    incident.run("sync check orders")
+
+
+@pytest.mark.parametrize(("labels", "peers"), [(["kek-1", "kek-3"], 0), (["kek-1"], 1)])
+def test_unequal_counts_hide_no_last_copy_behind_missing_keys(incident, labels, peers):
+    lack_and_check(incident, labels, [incident.faulty, *incident.others[:peers]])
+    incident.cluster.create_key(incident.faulty, "cu_ops")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "lacked more keys than", bought=1)
+
+
+def test_a_missing_user_hides_no_last_copy_on_a_dead_hsm(incident):
+    lack_and_check(incident, ["cu_report"], [incident.faulty])
+    incident.cluster.hsms[incident.faulty].users["cu_new"] = CRYPTO_USER
+    incident.cluster.record(incident.faulty)
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.assert_stopped(incident.repair(), "lacked more users than", bought=1)
+    assert not any("--repair" in line for line in incident.advice())
+
+
+@pytest.mark.parametrize("names", [["kek-1", "kek-3"], ["cu_report"]])
+def test_a_dead_hsm_whose_counts_fit_what_it_lacked_is_replaced(incident, names):
+    lack_and_check(incident, names, [incident.faulty])
+    incident.die()
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_dead_hsm_stays_if_the_other_holder_of_a_key_loses_it(incident):
+    lack_and_check(incident, ["kek-2"], incident.others[:1])
+    incident.die()
+    incident.leave_sole_copy("kek-2")
+    incident.assert_stopped(incident.repair(), "no longer list the key kek-2", bought=1)
+    assert not any("--repair" in line for line in incident.advice())
+
+
+def test_a_dead_hsm_is_not_kept_for_a_deleted_key_that_it_lacked(incident):
+    lack_and_check(incident, ["kek-2"], [incident.faulty])
+    incident.die()
+    incident.cluster.delete("kek-2", incident.others)
+    assert "no longer list" not in incident.repair().err
 
 
 def test_a_healthy_hsm_is_refused(incident):
@@ -423,12 +471,14 @@ def test_new_keys_hide_no_surplus_of_an_unhealthy_hsm_that_still_counts(incident
     incident.assert_stopped(incident.repair(), "would destroy 1 key", bought=1)
 
 
-def test_a_new_key_of_kms_hides_no_surplus_of_a_degraded_hsm_that_answers(beside_kms):
+@pytest.mark.parametrize("look", ["status", "sync check"])
+def test_a_new_key_of_kms_hides_no_surplus_of_a_degraded_hsm_that_answers(beside_kms, look):
     beside_kms.leave_sole_copy(KMS_KEY)
     beside_kms.degrade()
     beside_kms.sleep(20 * MINUTE)
     create_key_on_the_others(beside_kms, "kmsuser")
     beside_kms.sleep(2 * HOUR)
+    beside_kms.run(f"{look} orders")
     beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
 
 
@@ -443,6 +493,28 @@ def test_a_check_that_only_counts_the_keys_of_kms_clears_no_surplus(beside_kms):
     assert beside_kms.run("sync check orders").code == ExitCode.OK
     beside_kms.die()
     beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+
+
+def test_the_return_of_a_dead_hsm_clears_no_surplus_of_kms(beside_kms):
+    beside_kms.leave_sole_copy(KMS_KEY)
+    beside_kms.sleep(5 * MINUTE)
+    beside_kms.die()
+    beside_kms.repair()
+    create_key_on_the_others(beside_kms, "kmsuser")
+    beside_kms.cluster.set_dead(beside_kms.faulty, is_dead=False)
+    beside_kms.sleep(HOUR)
+    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+
+
+def test_a_listing_of_all_keys_clears_the_surplus_of_an_hsm_that_has_returned(incident):
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.repair()
+    incident.cluster.set_dead(incident.faulty, is_dead=False)
+    incident.cluster.repair("kek-2")
+    incident.sleep(HOUR)
+    incident.assert_repaired(incident.repair())
 
 
 def create_a_batch(incident):

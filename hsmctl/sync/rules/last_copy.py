@@ -253,7 +253,7 @@ def copies_at_risk(
     """
     for problem in problems:
         finding = problem.finding
-        if finding.key and finding.is_new and _is_gone(finding.key, finding.subject, report.evidence):
+        if finding.key and finding.is_new and is_gone(finding.key, finding.subject, report.evidence):
             says = (
                 f"key {printable(finding.key.label)} was new at {instant(problem.found_in.at)}, and the HSMs that "
                 "answer do not list it: it was deleted since, or is only on an HSM that does not answer"
@@ -273,7 +273,7 @@ def copies_at_risk(
             yield CopyAtRisk("", count_finding.sentence, is_user=True)
 
 
-def _is_gone(key: SeenKey, subject: Subject, evidence: ClusterEvidence) -> bool:
+def is_gone(key: SeenKey, subject: Subject, evidence: ClusterEvidence) -> bool:
     """Return whether the HSMs that answer no longer list a key, while another HSM does not answer.
 
     `subject` names the crypto user who listed the key before. That user must have logged in again (`as_users`), and the

@@ -19,14 +19,14 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.command import Command
 from hsmctl.base.conveniences import ORDINARY
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import NEVER, RECENT
+from hsmctl.state.rules.observation import NEVER, RECENT, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, some_hsms
 from hsmctl.sync.rules.faulty_hsm import FaultyHsm
@@ -34,6 +34,7 @@ from hsmctl.sync.rules.last_copy import (
     CopyAtRisk,
     LastCopyInputs,
     RemovalRisks,
+    is_gone,
     missed_key_risk,
     no_last_copy,
     support_advice,
@@ -148,7 +149,7 @@ class RepairGuard:
             own_keys=self._last_count.value if self._last_count else None,
             extra_keys=self._extra_keys,
             extra_users=self._extra_users,
-            is_at_risk=self.has_surplus or self._has_unexplained_count or cannot_compare,
+            is_at_risk=self.has_surplus or any(self._hidden_copies()) or cannot_compare,
             needs_listing=self._totals.is_behind and not self._counts_kms_keys,
         )
 
@@ -171,6 +172,11 @@ class RepairGuard:
             return False
         is_counting = self.faulty.situation.now - self._last_count.at <= FRESH
         return is_counting or self.faulty.hsm.state is HsmState.DEGRADED
+
+    @property
+    def keys_cleared_at(self) -> datetime:
+        """When a check last ruled out an extra key. One that only counts some keys cannot."""
+        return self.faulty.situation.in_sync_at(self._hsm_id) if self._owners is None else NEVER
 
     @property
     def has_surplus(self) -> bool:
@@ -243,21 +249,21 @@ class RepairGuard:
     @cached_property
     def _earlier_comparison(self) -> LastCounts:
         """What an earlier repair has found, unless the HSM's count has changed or a listing of all keys has passed."""
-        if self._last_count is None:
+        own_samples = self.faulty.situation.key_counts.get(self._hsm_id)
+        if not own_samples or (self.evidence.sees_every_key and not self.is_silent):
             return LastCounts()
         observations = self.faulty.situation.observations
-        cleared_at = self.faulty.situation.in_sync_at(self._hsm_id) if self._owners is None else NEVER
-        newest = noted_counts(observations, self._hsm_id, cleared_at)
-        if newest.own_keys == self._last_count.value:
+        newest = noted_counts(observations, self._hsm_id, self.keys_cleared_at)
+        if newest.own_keys == own_samples[-1].value:
             return newest
         if self._counted_alone_at or self.are_counts_merged:
-            return noted_counts(observations, self._hsm_id, self._last_count.at)
+            return noted_counts(observations, self._hsm_id, own_samples[-1].at)
         return LastCounts()
 
     @cached_property
     def _extra_keys(self) -> int:
-        earlier_surplus = max(self._earlier_comparison.extra_keys, self._outgrown_surplus(self.earlier_keys))
-        surplus = max(self._totals.surplus.get(self._hsm_id, 0), earlier_surplus)
+        outgrown = self._outgrown_surplus(self.earlier_keys, self.keys_cleared_at)
+        surplus = max(self._totals.surplus.get(self._hsm_id, 0), self._earlier_comparison.extra_keys, outgrown)
         if self._owners is not None or self.is_silent:
             return max(surplus, self._unlisted.surplus.get(self._hsm_id, 0))
         return surplus
@@ -266,11 +272,11 @@ class RepairGuard:
     def _extra_users(self) -> int:
         return max(
             self._compare(_negated(self.free_users), ()).surplus.get(self._hsm_id, 0),
-            self._outgrown_surplus(_negated(self.earlier_free_users)),
+            self._outgrown_surplus(_negated(self.earlier_free_users), self.faulty.situation.in_sync_at(self._hsm_id)),
             self._earlier_comparison.extra_users,
         )
 
-    def _outgrown_surplus(self, samples: Samples) -> int:
+    def _outgrown_surplus(self, samples: Samples, cleared_at: datetime) -> int:
         """Return the HSM's surplus before the others grew without it, which can have made up for that.
 
         Their first rise after its last change may be the copy of its last key, so the second is looked at too. A later
@@ -281,7 +287,7 @@ class RepairGuard:
         if not own_samples:
             return 0
         own_changes = [new.at for old, new in pairwise(own_samples) if new.value != old.value]
-        since = max(max(own_changes, default=NEVER), self.faulty.situation.in_sync_at(self._hsm_id))
+        since = max([cleared_at, *own_changes])
         periods: set[tuple[datetime, datetime]] = set()
         for values in filter(None, map(samples.get, self._staying_ids)):
             rises = (new for old, new in pairwise(values) if new.value > old.value and old.at >= since)
@@ -297,19 +303,40 @@ class RepairGuard:
 
         return max((min(map(surplus_before, period)) for period in periods), default=0)
 
-    @property
-    def _has_unexplained_count(self) -> bool:
-        """Whether a silent HSM lacked a key and yet counted as many as the others, with no reading to say more."""
-        are_equal = self._totals.agree and self._totals.smallest == 1
-        return self.is_silent and bool(self.faulty.lacked_keys and self._unlisted.doubt) and are_equal
+    def _would_lead(self, samples: Samples, lacked_count: int) -> bool:
+        """Return whether the HSM would have a surplus if it also had the keys or users that it lacks."""
+        raised = [replace(each, value=each.value + lacked_count) for each in samples.get(self._hsm_id, ())]
+        return bool(lacked_count and self._compare({**samples, self._hsm_id: raised}, ()).surplus)
+
+    def _hidden_copies(self) -> Iterator[CopyAtRisk]:
+        """Yield what the open problems show to be at risk on a silent HSM, apart from a plain surplus."""
+        if not self.is_silent:
+            return
+        hsm_id = self._hsm_id
+        situation = self.faulty.situation
+        lacked_keys = {problem.finding.key for problem in self.faulty.lacked_keys}
+        if not self._extra_keys and self._would_lead(situation.key_counts, len(lacked_keys)):
+            yield CopyAtRisk(hsm_id, f"{hsm_id} lacked more keys than its last count shows", is_unlisted=True)
+        findings = [problem.finding for problem in situation.problems if not problem.vanished_in]
+        uneven_users = (finding for finding in findings if finding.subject.topic is Topic.USERS and finding.is_partial)
+        lacked_users = {finding.name for finding in uneven_users if hsm_id in finding.hsms}
+        if self._would_lead(_negated(self.free_users), len(lacked_users)):
+            yield CopyAtRisk("", f"{hsm_id} lacked more users than its last count shows", is_user=True)
+        named_keys = {copy.name for copy in self.risks.copies}
+        for finding in (problem.finding for problem in situation.key_problems if not problem.vanished_in):
+            key = finding.key
+            if key is None or key in lacked_keys or key.label in named_keys:
+                continue
+            if is_gone(key, finding.subject, self.evidence):
+                says = f"the HSMs that answer no longer list the key {printable(key.label)}"
+                yield CopyAtRisk(key.label, says, is_out_of_reach=True)
 
     def _copies_at_risk(self) -> Iterator[CopyAtRisk]:
         hsm_id = self._hsm_id
         owners = self._owners
         if self._extra_keys:
             yield surplus_risk(hsm_id, self._extra_keys, owners or ())
-        elif self._has_unexplained_count:
-            yield CopyAtRisk(hsm_id, f"{hsm_id} lacked a key, yet last counted as many as the others", is_unlisted=True)
+        yield from self._hidden_copies()
         for copy in self.risks.copies:
             if copy.surplus or not (copy.is_unlisted and self._counts_kms_keys):
                 yield copy
