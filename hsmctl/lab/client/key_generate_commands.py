@@ -16,9 +16,15 @@ from hsmctl.lab.client.command_parser import ParsedCommand
 from hsmctl.lab.client.hsm_connections import ClusterConnections
 from hsmctl.lab.client.key_commands import ask_one, check_availability, collect_keys, key_entry
 from hsmctl.lab.client.session import ToolSession
-from hsmctl.lab.hsm.offered import CURVES
 
-_CURVES = {curve.sec_name: curve.name for curve in CURVES.values()} | {"prime256v1": "P-256"}
+_CURVES = {
+    "secp224r1": "P-224",
+    "secp256r1": "P-256",
+    "prime256v1": "P-256",
+    "secp384r1": "P-384",
+    "secp521r1": "P-521",
+    "secp256k1": "secp256k1",
+}
 _AES_DEFAULTS = {"sign": "true", "verify": "true"}
 _SENSITIVE = {"sensitive": "true", "always-sensitive": "true"}
 """Attributes of every secret and private key, extractable or not (cloudhsm_cli-key-attributes)."""
