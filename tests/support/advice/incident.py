@@ -35,7 +35,8 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
     assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
     assert sum(" --repair " in step for step in follower.steps) <= 1, follower.transcript
-    assert follower.transcript.count("calling CreateHsm") <= 1, follower.transcript
+    drill_count = follower.transcript.count("$ hsmctl backup drill")  # each has an HSM in a temporary cluster
+    assert follower.transcript.count("calling CreateHsm") <= max(1, drill_count), follower.transcript
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
