@@ -278,7 +278,9 @@ class HsmRepairs(Service):
         """Release the repair's hold if no key has a problem, and return what is left to say."""
         if trouble := _key_trouble(situation, report):
             return {_UNRESOLVED: trouble}
-        results = {"check": str(report.verdict)}
+        reasons = [*report.evidence.failures.values()]
+        reasons += (f"{unlisted.user}: {unlisted.why}" for unlisted in report.evidence.unlisted if unlisted.has_failed)
+        results = {"check": ": ".join((str(report.verdict), *reasons[:1]))}
         if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
             self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
             results["hold"] = "released"

@@ -178,6 +178,7 @@ def test_each_function_that_reads_fails_once(all_trials):
     [
         (f"hsm remove {HSMS[0]} [networked]", "console_chooser.open"),
         ("cluster scale --to 0 --allow-outage parking", "safety_checks._key_counts"),
+        (f"hsm replace {HSMS[0]} --repair", "key_listing._list_user_keys"),
         ("cluster init run [empty]", "initialization._check_host_again"),
         ("key share data --with ann", "share._change_sharing"),
         ("key rotate data --rename-old old", "cli_attributes.set"),
