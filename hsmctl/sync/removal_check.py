@@ -45,6 +45,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.last_copy import (
     PAUSES,
+    CopyAtRisk,
     LastCopyInputs,
     RemovalRisks,
     allowed_pauses,
@@ -60,6 +61,7 @@ from hsmctl.sync.rules.last_copy import (
     why_incomplete,
     without_outdated_holders,
 )
+from hsmctl.sync.rules.last_counts import noted_copies
 from hsmctl.sync.rules.repair_guard import RepairGuard, RepairTerms
 
 _logger = logging.getLogger(__name__)
@@ -226,8 +228,8 @@ class RemovalCheck(Service):
         leaving = {*hsm_ids} - {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if not leaving:
             return RemovalRisks(basis="AWS could not create it, so it holds no keys")
-        risks, _report = _LastCopySearch(self, cluster, leaving).run()
-        return risks
+        search = _LastCopySearch(self, cluster, leaving)
+        return search.with_noted_copies(*search.run())
 
 
 class _LastCopySearch:
@@ -302,6 +304,14 @@ class _LastCopySearch:
             PROGRESS.debug("waiting for AWS to copy %s", pluralize(len(at_risk), "new key"))
             self._service.clock.sleep(self._service.connection.poll_interval)
         return self._describe(at_risk, report, began), report
+
+    def with_noted_copies(self, risks: RemovalRisks, report: CoverageReport) -> RemovalRisks:
+        """Add what repairs have found in counts that are too old for this search."""
+        observations = self.observations(report)
+        noted: list[CopyAtRisk] = []
+        for hsm_id in sorted(self._leaving):
+            noted += noted_copies(observations, report.evidence, hsm_id, self._service.clock.now())
+        return replace(risks, copies=tuple(dict.fromkeys((*noted, *risks.copies))), failure=self._failure)
 
     def _describe(self, at_risk: Sequence[OpenProblem], report: CoverageReport, began: datetime) -> RemovalRisks:
         """Return the risks of these problems, and those of the keys that nobody has listed."""

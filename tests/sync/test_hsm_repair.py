@@ -506,6 +506,73 @@ def test_the_return_of_a_dead_hsm_clears_no_surplus_of_kms(beside_kms):
     beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
 
 
+def note_surplus(incident, label):
+    incident.leave_sole_copy(label)
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    incident.repair()
+
+
+def remove_after_return(incident):
+    incident.cluster.set_dead(incident.faulty, is_dead=False)
+    incident.sleep(HOUR)
+    incident.run("sync check orders")
+    return incident.run(f"hsm remove {incident.faulty} --confirm 4d5e6f")
+
+
+def test_a_plain_removal_knows_the_surplus_that_a_repair_has_found(beside_kms):
+    note_surplus(beside_kms, KMS_KEY)
+    create_key_on_the_others(beside_kms, "kmsuser")
+    beside_kms.assert_stopped(remove_after_return(beside_kms), "would destroy 1 key", bought=1)
+
+
+def remove_unequal(incident):
+    return incident.run(f"hsm remove {incident.faulty} --confirm 4d5e6f --allow-unequal faulty")
+
+
+@pytest.mark.parametrize(("name", "why"), [("kek-2", "would destroy 1 key"), ("cu_report", "counted more users")])
+def test_accepting_unequal_counts_accepts_no_loss_that_a_repair_has_found(incident, name, why):
+    note_surplus(incident, name)
+    incident.sleep(DAY)
+    incident.assert_stopped(remove_unequal(incident), why, bought=1)
+
+
+def note_surplus_that_is_copied_later(incident, name):
+    note_surplus(incident, name)
+    incident.cluster.set_dead(incident.faulty, is_dead=False)
+    source = incident.cluster.hsms[incident.faulty]
+    for hsm_id, hsm in incident.cluster.hsms.items():
+        hsm.keys = dict(source.keys)
+        hsm.users = dict(source.users)
+        incident.cluster.record(hsm_id)
+    incident.sleep(HOUR)
+
+
+@pytest.mark.parametrize("name", ["kek-2", "cu_report"])
+def test_a_plain_removal_trusts_its_own_listing_although_the_check_fails(incident, name):
+    note_surplus_that_is_copied_later(incident, name)
+    incident.lose_key()
+    new_label = incident.cluster.create_key(incident.faulty, "cu_ops")  # its count is the noted one again
+    incident.cluster.repair(new_label)
+    incident.sleep(HOUR)
+    incident.assert_repaired(remove_unequal(incident))
+
+
+@pytest.mark.parametrize("name", ["kek-2", "cu_report"])
+def test_a_plain_removal_forgets_a_surplus_after_a_passed_check(incident, name):
+    note_surplus_that_is_copied_later(incident, name)
+    incident.run("sync check orders")
+    incident.die()
+    incident.assert_repaired(remove_unequal(incident))
+
+
+def test_a_plain_removal_forgets_a_surplus_once_the_count_has_changed(beside_kms):
+    note_surplus(beside_kms, KMS_KEY)
+    beside_kms.cluster.set_dead(beside_kms.faulty, is_dead=False)
+    beside_kms.cluster.delete(KMS_KEY, [beside_kms.faulty])
+    beside_kms.assert_repaired(remove_after_return(beside_kms))
+
+
 def test_a_listing_of_all_keys_clears_the_surplus_of_an_hsm_that_has_returned(incident):
     incident.leave_sole_copy("kek-2")
     incident.sleep(5 * MINUTE)

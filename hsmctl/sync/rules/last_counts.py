@@ -1,17 +1,20 @@
 """Stores what a repair has found in a dead HSM's last counts.
 
 A check reads only recent counts, so it would advise a refused repair again. And the HSMs that showed a surplus can be
-gone by the next repair, or have made up for it with new keys.
+gone by the next repair or removal, or have made up for it with new keys.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from hsmctl.state.rules.observation import Observation, Scope
+from hsmctl.state.rules.observation import NEVER, Observation, Scope
 from hsmctl.state.rules.open_problems import LAST_COUNTS
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
+from hsmctl.sync.rules.last_copy import CopyAtRisk, surplus_risk, unlisted_owners
+from hsmctl.sync.rules.situation import last_in_sync
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,6 +42,27 @@ def noted_counts(observations: Sequence[Observation], hsm_id: str, since: dateti
         if note.at >= since and isinstance(stored, dict):
             return LastCounts(**{name: stored[name] for name in vars(LastCounts()) if name in stored})
     return LastCounts()
+
+
+def extra_user_risk(hsm_id: str) -> CopyAtRisk:
+    """Return the risk of a silent HSM whose last count had more users than the others."""
+    return CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
+
+
+def noted_copies(
+    observations: Sequence[Observation], evidence: ClusterEvidence, hsm_id: str, now: datetime
+) -> Iterator[CopyAtRisk]:
+    """Yield the surplus that a repair has found on the HSM, unless a listing or a changed count has superseded it."""
+    unchecked = noted_counts(observations, hsm_id, last_in_sync(observations, [hsm_id]))
+    if unchecked.extra_users and not evidence.reaches_all:
+        yield extra_user_risk(hsm_id)
+    if evidence.sees_every_key and evidence.reaches_all:
+        return
+    owners = unlisted_owners(evidence, observations, now)
+    noted = unchecked if owners is None else noted_counts(observations, hsm_id, NEVER)
+    own_samples = evidence.series.get(KEY_METRIC, {}).get(hsm_id)
+    if noted.extra_keys and (not own_samples or own_samples[-1].value == noted.own_keys):
+        yield surplus_risk(hsm_id, noted.extra_keys, owners or ())
 
 
 def _detail_name(hsm_id: str) -> str:

@@ -42,7 +42,7 @@ from hsmctl.sync.rules.last_copy import (
     uneven_copies,
     unlisted_owners,
 )
-from hsmctl.sync.rules.last_counts import LastCounts, noted_counts
+from hsmctl.sync.rules.last_counts import LastCounts, extra_user_risk, noted_counts
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import hsms_that_missed_keys
 
@@ -343,7 +343,7 @@ class RepairGuard:
         if owners is not None and self._totals.is_behind and not self._counts_kms_keys:
             yield missed_key_risk(hsm_id, owners)
         if self.is_silent and self._extra_users:
-            yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
+            yield extra_user_risk(hsm_id)
 
     def _why_not_compared(self) -> str:
         """Return why the counts say nothing about the keys that were not listed on the HSM."""

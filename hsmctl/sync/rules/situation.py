@@ -257,9 +257,7 @@ class Situation:
 
     def in_sync_at(self, *hsm_ids: str) -> datetime:
         """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
-        passed = (check for check in self.observations if check.passed and check.has_checked_keys)
-        complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
-        return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
+        return last_in_sync(self.observations, hsm_ids)
 
     def _checks_of(self, hsms: Sequence[Hsm]) -> list[Observation]:
         hsm_ids = {hsm.hsm_id for hsm in hsms}
@@ -360,3 +358,10 @@ def _predates(reading: Observation, problem: OpenProblem) -> bool:
     """
     known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
     return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids
+
+
+def last_in_sync(observations: Sequence[Observation], hsm_ids: Collection[str]) -> datetime:
+    """Return `Situation.in_sync_at` from the observations alone."""
+    passed = (check for check in observations if check.passed and check.has_checked_keys)
+    complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
+    return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
