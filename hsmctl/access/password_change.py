@@ -511,7 +511,10 @@ class PasswordChanges(Service):
                 session.change_password(user.name, user.role, password, approval)
             except DeviceError as error:  # AWS does not document its message for a user who is logged in
                 why = f"{error.why}; CloudHSM does not change the password of a user who is logged in"
-                raise DeviceError(error.what, why, log_out_advice(user.name, user.role)) from error
+                fix = log_out_advice(user.name, user.role)
+                if user.role is Role.CRYPTO_USER:
+                    fix = f"if a sync check was running, repeat the command; otherwise {fix}"
+                raise DeviceError(error.what, why, fix) from error
 
         yield from self.use(PasswordProofs).set_password(step, password, change, log_in_with=log_in_with)
         return {"user": user.name}

@@ -39,6 +39,7 @@ JOBS = (
     "cluster modify --retention 60 --confirm {end}",
 )
 _PAUSE_SECONDS = 2
+_MOST_REPEATS = 10
 
 
 def say(text: str) -> None:
@@ -61,6 +62,16 @@ def monitor(folder, stop: threading.Event) -> list[subprocess.CompletedProcess]:
     return [*runs, *map(run, SCHEDULED)]
 
 
+def do_job(line: str) -> None:
+    """A password cannot change while a monitor is logged in with it. The hint then says to repeat the command."""
+    for _ in range(_MOST_REPEATS):
+        ended = hsmctl(line, (0, 7), seconds=1800)
+        if not ended.code:
+            return
+        assert "if a sync check was running, repeat the command" in ended.text
+    pytest.fail(ended.text)
+
+
 def test_scheduled_lines_are_quiet_during_twenty_jobs():
     with rehearsal("--hsms 2 --seed-keys 2 --workload --delay 10") as lab, ThreadPoolExecutor(1) as pool:
         lab.add_settings(f'state = "s3://hsmctl-lab/team"\npasswords.billing = {{ file = "{lab.folder}/billing" }}')
@@ -73,7 +84,7 @@ def test_scheduled_lines_are_quiet_during_twenty_jobs():
         try:
             for job in JOBS:
                 say(job)
-                hsmctl(job.format(**ids, end=ids["cluster"][-6:]), seconds=1800)
+                do_job(job.format(**ids, end=ids["cluster"][-6:]))
         finally:
             stop.set()
         runs = watching.result()
