@@ -262,8 +262,12 @@ class HsmRepairs(Service):
                 return {}
 
     def _finish(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        yield from ()
-        return self._conclude(step, *self._check_cluster(results["cluster_id"]))
+        situation, report = self._check_cluster(results["cluster_id"])
+        if _key_trouble(situation, report):
+            # A check cannot close what a slower one, begun before the deletion, has stored meanwhile.
+            yield "checking the keys again"
+            situation, report = self._check_cluster(results["cluster_id"])
+        return self._conclude(step, situation, report)
 
     def _check_cluster(self, cluster_id: str) -> tuple[Situation, CoverageReport]:
         """Run a sync check with the stored passwords."""

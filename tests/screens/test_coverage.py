@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.screens.stage import NEVER, opened, staged
@@ -14,8 +15,11 @@ from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.screens.state.commands.check_arguments import check_options
+from hsmctl.status.rules.problem import Cause
 
 PROD = Context(
     name="prod",
@@ -78,6 +82,15 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
         assert [each.hsms for each in stage.app.sessions.problems if each.sync_finding] == [(), (HSMS[1],)]
 
 
+def assert_that_a_running_repair_needs_no_release(session):
+    (problems,) = session.fleet.problems.values()
+    held = next(problem for problem in problems if problem.cause is Cause.HELD)
+    plan = SimpleNamespace(steps=[Step(action=ClusterAction.FINISH_REPAIR, says="check the cluster")])
+    repair = session._facts.repairs.with_remaining_steps(held, [plan]).remedy.repair
+    assert repair.rows[repair.current :] == (("Check the cluster", False),)
+    assert repair.is_running
+
+
 async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp_path: Path) -> None:
     made = lacking_a_key()
     async with staged(made.hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
@@ -97,6 +110,7 @@ async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp
         await stage.press("f")
         await stage.sees("PASSED", "● 8  Release the hold")
         assert stage.text.index("1  Block deletions") == place
+        assert_that_a_running_repair_needs_no_release(stage.app.session)
         made.clock.sleep(120)
         stage.app.session.arming.arm()
         await stage.enter("release copied")

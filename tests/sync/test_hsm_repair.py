@@ -11,6 +11,7 @@ from support.model.walk import Scene, Setting, walking
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
+from hsmctl.state.remember import store
 
 KMS_KEY = "kek-90"
 
@@ -237,6 +238,26 @@ def test_a_dead_hsm_is_not_kept_for_a_deleted_key_that_it_lacked(incident):
     incident.die()
     incident.cluster.delete("kek-2", incident.others)
     assert "no longer list" not in incident.repair().err
+
+
+def test_a_monitor_that_reports_the_key_late_does_not_keep_the_hold(incident):
+    incident.lose_key()
+    incident.run("sync check orders")
+    machine = incident.machine
+    history = machine.hsmctl(machine.context, folder=machine.folder).history
+    cluster_id = incident.cluster.cluster_id
+    late_reports = [check for check in history.memory(cluster_id).observations if check.findings]
+    assert late_reports
+    copies = incident.cluster.copies
+
+    def report_during_last_listing(*arguments):
+        if late_reports and incident.faulty not in incident.cluster.hsms:
+            store(history, cluster_id, [late_reports.pop()])
+        return copies(*arguments)
+
+    incident.cluster.copies = report_during_last_listing
+    incident.assert_repaired(incident.repair())
+    assert not late_reports
 
 
 def test_a_healthy_hsm_is_refused(incident):

@@ -154,6 +154,12 @@ def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep
     return Repair(subject=repair.subject, rows=rows, current=len(finished.rows), due=release)
 
 
+def releasing_itself(remainder: Repair) -> Repair:
+    """Return the list of `awaiting_release` while `hsm replace --repair` runs, whose last step includes the release."""
+    rows = (*remainder.rows[:_CHECK], remainder.rows[_CHECK]._replace(is_done=False))
+    return replace(remainder, rows=rows, current=_CHECK, is_running=True)
+
+
 def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
     """Return a plain checklist with a row for each step, but none for alternatives; None if no step is due."""
     due = due_step(steps)

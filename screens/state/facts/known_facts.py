@@ -155,7 +155,10 @@ class KnownFacts:
         planned = status.facts.planned if status.facts else None
         if planned and planned.operation.operation_id in running_ids:
             plans.append(planned.operation.plan)
-        problems = map(self.repairs.with_remaining_steps, allow_time_to_activate(status.problems, planned, now))
+        problems = (
+            self.repairs.with_remaining_steps(problem, plans)
+            for problem in allow_time_to_activate(status.problems, planned, now)
+        )
         return adjust_for_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
 
     def _cluster_status(

@@ -6,13 +6,16 @@ new status to `WatchedRepairs`, which remembers the last list.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
+from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, awaiting_release, finish_repair
+from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, awaiting_release, finish_repair, releasing_itself
 from hsmctl.sync.rules.situation import Situation
 
 
@@ -41,9 +44,11 @@ class WatchedRepairs:
         self._open: dict[str, _OpenRepair] = {}
         self._repairs_awaiting_release: dict[str, Repair] = {}
 
-    def with_remaining_steps(self, problem: Problem) -> Problem:
+    def with_remaining_steps(self, problem: Problem, running: Sequence[Plan]) -> Problem:
         """Return the problem; if it is a hold that remains from a repair, attach that repair's steps."""
         if problem.cause is Cause.HELD and (repair := self._repairs_awaiting_release.get(problem.identity.cluster)):
+            if any(step.action == ClusterAction.FINISH_REPAIR for plan in running for step in plan.steps):
+                repair = releasing_itself(repair)
             return replace(problem, remedy=replace(problem.remedy, repair=repair))
         return problem
 
