@@ -11,7 +11,7 @@ from support.model.walk import Scene, Setting, walking
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
-from hsmctl.state.remember import store
+from hsmctl.state.remember import remember_deletion, store
 
 KMS_KEY = "kek-90"
 
@@ -238,6 +238,94 @@ def test_a_dead_hsm_is_not_kept_for_a_deleted_key_that_it_lacked(incident):
     incident.die()
     incident.cluster.delete("kek-2", incident.others)
     assert "no longer list" not in incident.repair().err
+
+
+def test_a_key_that_only_the_dead_hsm_had_is_named_once(incident):
+    lack_and_check(incident, ["kek-2"], incident.others)
+    incident.die()
+    ran = incident.repair()
+    incident.assert_stopped(ran, "kek-2", bought=1)
+    assert "no longer list" not in ran.err
+
+
+def test_a_surplus_beside_a_missing_key_is_named_once(incident):
+    lack_and_check(incident, ["kek-1"], [incident.faulty])
+    for label in ("kek-2", "kek-3"):
+        incident.leave_sole_copy(label)
+    incident.sleep(5 * MINUTE)
+    incident.die()
+    ran = incident.repair()
+    incident.assert_stopped(ran, "would destroy", bought=1)
+    assert "lacked more" not in ran.err
+
+
+def assert_no_hidden_copy_after_death(incident):
+    incident.die()
+    ran = incident.repair()
+    assert "waiting for the key check" in ran.err
+    assert not re.findall("lacked more|no longer list the key", ran.err)
+
+
+@pytest.mark.parametrize("name", ["kek-2", "cu_report"])
+def test_what_another_hsm_lacks_is_no_hidden_copy(incident, name):
+    lack_and_check(incident, [name], incident.others[:1])
+    assert_no_hidden_copy_after_death(incident)
+
+
+@pytest.mark.parametrize("name", ["kek-2", "cu_report"])
+def test_what_had_vanished_before_is_no_hidden_copy(incident, name):
+    lack_and_check(incident, [name], [incident.faulty])
+    lack_and_check(incident, [name], incident.others)
+    assert_no_hidden_copy_after_death(incident)
+
+
+def test_a_locked_user_is_no_hidden_copy(incident):
+    incident.cluster.alter("cu_report", incident.faulty, failures=5)
+    log = incident.cluster.hsms[incident.faulty].log
+    for _ in range(5):
+        incident.cluster.record(incident.faulty, "CN_LOGIN", "cu_report")
+        log[-1] = replace(log[-1], code=163)
+    incident.sleep(30 * MINUTE)
+    incident.run("sync check orders")
+    assert_no_hidden_copy_after_death(incident)
+
+
+def test_a_repaired_user_is_no_hidden_copy(incident):
+    lack_and_check(incident, ["cu_report"], [incident.faulty])
+    assert incident.run("user repair cu_report orders --role crypto-user --confirm 4d5e6f").code == ExitCode.OK
+    incident.sleep(HOUR)
+    assert_no_hidden_copy_after_death(incident)
+
+
+def test_a_key_that_hsmctl_has_deleted_is_no_hidden_copy(incident):
+    incident.cluster.alter("kek-2", incident.others[0], extractable=True)
+    incident.run("sync check orders")
+    incident.die()
+    incident.cluster.delete("kek-2", incident.others)
+    machine = incident.machine
+    history = machine.hsmctl(machine.context, folder=machine.folder).history
+    remember_deletion(history, incident.cluster.cluster_id, machine.clock.now(), lambda finding: bool(finding.key))
+    incident.sleep(HOUR)
+    incident.assert_repaired(incident.repair())
+
+
+def test_a_user_that_came_after_the_failure_is_no_hidden_copy(incident):
+    incident.die()
+    for hsm_id in incident.others:
+        incident.cluster.hsms[hsm_id].users["cu_new"] = CRYPTO_USER
+        incident.cluster.record(hsm_id)
+    incident.sleep(5 * MINUTE)
+    incident.run("sync check orders")
+    incident.assert_repaired(incident.repair())
+
+
+def test_an_hsm_that_answers_has_no_hidden_copy(incident):
+    lack_and_check(incident, ["kek-1"], [incident.faulty])
+    incident.leave_sole_copy("kek-2")
+    incident.sleep(HOUR)
+    ran = incident.repair()
+    incident.assert_stopped(ran, "kek-2", bought=0)
+    assert "lacked more" not in ran.err
 
 
 def test_a_monitor_that_reports_the_key_late_does_not_keep_the_hold(incident):

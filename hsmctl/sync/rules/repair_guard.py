@@ -323,11 +323,13 @@ class RepairGuard:
         if self._would_lead(_negated(self.free_users), len(lacked_users)):
             yield CopyAtRisk("", f"{hsm_id} lacked more users than its last count shows", is_user=True)
         named_keys = {copy.name for copy in self.risks.copies}
-        for finding in (problem.finding for problem in situation.key_problems if not problem.vanished_in):
-            key = finding.key
+        for problem in situation.key_problems:
+            if problem.vanished_in or problem.deleted_in:
+                continue
+            key = problem.finding.key
             if key is None or key in lacked_keys or key.label in named_keys:
                 continue
-            if is_gone(key, finding.subject, self.evidence):
+            if is_gone(key, problem.finding.subject, self.evidence):
                 says = f"the HSMs that answer no longer list the key {printable(key.label)}"
                 yield CopyAtRisk(key.label, says, is_out_of_reach=True)
 
