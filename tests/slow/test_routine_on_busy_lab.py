@@ -4,6 +4,7 @@ import os
 import shlex
 import subprocess
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 
@@ -40,6 +41,8 @@ JOBS = (
 )
 _PAUSE_SECONDS = 2
 _MOST_REPEATS = 10
+_HINTS_TO_REPEAT = {5: "wait until CloudHSM has copied the keys", 7: "if a sync check was running, repeat the command"}
+"""By exit code. The HSMs count the keys of earlier jobs at different seconds, and the monitors log in as billing."""
 
 
 def say(text: str) -> None:
@@ -63,12 +66,14 @@ def monitor(folder, stop: threading.Event) -> list[subprocess.CompletedProcess]:
 
 
 def do_job(line: str) -> None:
-    """A password cannot change while a monitor is logged in with it. The hint then says to repeat the command."""
+    """Repeat a job whose hint says so."""
     for _ in range(_MOST_REPEATS):
-        ended = hsmctl(line, (0, 7), seconds=1800)
+        ended = hsmctl(line, (0, *_HINTS_TO_REPEAT), seconds=1800)
         if not ended.code:
             return
-        assert "if a sync check was running, repeat the command" in ended.text
+        assert _HINTS_TO_REPEAT[ended.code] in ended.text
+        say("  repeating it")
+        time.sleep(30)
     pytest.fail(ended.text)
 
 
