@@ -284,7 +284,9 @@ class HsmRepairs(Service):
             return {_UNRESOLVED: trouble}
         reasons = [*report.evidence.failures.values()]
         reasons += (f"{unlisted.user}: {unlisted.why}" for unlisted in report.evidence.unlisted if unlisted.has_failed)
-        results = {"check": ": ".join((str(report.verdict), *reasons[:1]))}
+        results = {"check": str(report.verdict)}
+        if reasons:
+            results["check"] += f": {reasons[0]}"
         if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
             self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
             results["hold"] = "released"

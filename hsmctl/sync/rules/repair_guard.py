@@ -305,7 +305,7 @@ class RepairGuard:
 
     def _would_lead(self, samples: Samples, lacked_count: int) -> bool:
         """Return whether the HSM would have a surplus if it also had the keys or users that it lacks."""
-        raised = [replace(each, value=each.value + lacked_count) for each in samples.get(self._hsm_id, ())]
+        raised = [replace(sample, value=sample.value + lacked_count) for sample in samples.get(self._hsm_id, ())]
         return bool(lacked_count and self._compare({**samples, self._hsm_id: raised}, ()).surplus)
 
     def _hidden_copies(self) -> Iterator[CopyAtRisk]:
