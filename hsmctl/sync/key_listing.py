@@ -30,7 +30,6 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
-from hsmctl.sync.check_sources import required_users
 from hsmctl.sync.key_labels import KeyLabelCache
 from hsmctl.sync.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
@@ -38,6 +37,7 @@ from hsmctl.sync.rules.evidence.key_events import has_unlisted_key
 from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.key_listing import ClusterKeyListing, count_still_connected
 from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.required_keys import RequiredUsers
 from hsmctl.sync.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key_availability import KeyUnavailable
@@ -171,7 +171,8 @@ class KeyListings(Service):
         These `accepted_users` are `kmsuser` and the users in the settings `count_only_users` and `retired_users`,
         unless the context logs in as them.
         """
-        return ClusterKeyListing(accepted_users=required_users(self.connection.context_of(cluster_id)).accepted)
+        required = RequiredUsers.in_settings(self.connection.context_of(cluster_id))
+        return ClusterKeyListing(accepted_users=required.accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
         """Prompt for the passwords that are not stored, before a time limit starts.

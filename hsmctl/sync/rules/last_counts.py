@@ -14,7 +14,7 @@ from hsmctl.state.rules.observation import NEVER, Observation, Scope
 from hsmctl.state.rules.open_problems import LAST_COUNTS
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
 from hsmctl.sync.rules.last_copy import CopyAtRisk, surplus_risk, unlisted_owners
-from hsmctl.sync.rules.situation import last_in_sync
+from hsmctl.sync.rules.required_keys import last_in_sync
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,14 +15,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from datetime import datetime
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.fix import Fix
+from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import ClusterSection, config_set_in
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import COUNTED_KEYS, UNATTRIBUTED_KEYS, Observation, Subject, Topic, keys_of
+from hsmctl.state.rules.observation import COUNTED_KEYS, NEVER, UNATTRIBUTED_KEYS, Observation, Subject, Topic, keys_of
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     NO_COUNTS,
@@ -61,11 +63,23 @@ class RequiredUsers:
         named = frozenset(user.lower() for user in checked_users if user)
         return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
 
+    @classmethod
+    def in_settings(cls, context: Context) -> RequiredUsers:
+        """The keys of `count_only_users` may just be counted, and `retired_users` are meant to stay locked."""
+        return cls.of(context.checked_users, (*context.count_only_users, *context.retired_users))
+
 
 def key_checks(observations: Sequence[Observation]) -> list[Observation]:
     """Return the sync checks that saw, on every HSM, the keys of all users that they tried; newest first."""
     checks = (observation for observation in reversed(observations) if observation.verdict)
     return [check for check in checks if check.scope.subjects & {UNATTRIBUTED_KEYS, COUNTED_KEYS}]
+
+
+def last_in_sync(observations: Sequence[Observation], hsm_ids: Collection[str]) -> datetime:
+    """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
+    passed = (check for check in observations if check.passed and check.has_checked_keys)
+    complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
+    return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
 
 
 def last_sufficient_check(observations: Sequence[Observation], required: RequiredUsers) -> Observation | None:

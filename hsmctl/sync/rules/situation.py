@@ -33,11 +33,12 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
 from hsmctl.host.rules.user import KMS_USER
-from hsmctl.state.rules.observation import NEVER, RECENT, Method, Observation, Subject, Topic
+from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.last_copy import is_at_risk, uneven_copies
+from hsmctl.sync.rules.required_keys import last_in_sync
 from hsmctl.sync.rules.unlisted_counts import UnlistedCounts, compare_unlisted
 from hsmctl.sync.rules.unlisted_owners import last_unlisted_owners
 
@@ -358,10 +359,3 @@ def _predates(reading: Observation, problem: OpenProblem) -> bool:
     """
     known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
     return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids
-
-
-def last_in_sync(observations: Sequence[Observation], hsm_ids: Collection[str]) -> datetime:
-    """Return `Situation.in_sync_at` from the observations alone."""
-    passed = (check for check in observations if check.passed and check.has_checked_keys)
-    complete = (check for check in passed if Subject(Topic.USERS) in check.scope.subjects)
-    return max((check.at for check in complete if {*hsm_ids} <= {*check.scope.hsms}), default=NEVER)
