@@ -51,9 +51,9 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
 from hsmctl.state.rules.observation import Subject, Topic
-from hsmctl.sync.recent_metrics import RecentMetrics
-from hsmctl.sync.rules.next_steps import unconnected_step
-from hsmctl.sync.rules.situation import Situation
+from hsmctl.sync.listing.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.advice.next_steps import unconnected_step
+from hsmctl.sync.rules.advice.situation import Situation
 
 if TYPE_CHECKING:
     from hsmctl.cluster.io.cluster_ca import CustomerCas

@@ -52,8 +52,8 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.removal_check import RemovalCheck
-from hsmctl.sync.rules.last_copy import LastCopyInputs
+from hsmctl.sync.removing.removal_check import RemovalCheck
+from hsmctl.sync.rules.removing.last_copy import LastCopyInputs
 
 _LEFT_BEHIND = "clients_left_behind"
 """The result that names the hosts which an update has left without a valid address, as a JSON list."""

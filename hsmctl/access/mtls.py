@@ -48,7 +48,7 @@ from hsmctl.host.rules.mtls import (
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
 from hsmctl.key.admin_login.admins import Admins
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 
 if TYPE_CHECKING:
     from hsmctl.access.io.client_certificate import ClientCertificates

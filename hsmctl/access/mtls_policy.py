@@ -22,7 +22,7 @@ from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.mtls import NO_CERTIFICATE, HostTrust, MtlsEnforcement, MtlsPolicy
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.token.rules.hsm_types import type_named
 
 _READ_ERRORS = (Conflict, Denied, Unreachable, UsageError)

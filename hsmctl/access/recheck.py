@@ -22,8 +22,8 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import StoredFinding, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 ALL_TOPICS = tuple(Topic)

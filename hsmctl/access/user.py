@@ -58,11 +58,11 @@ from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.key_listing import count_still_connected
+from hsmctl.sync.rules.listing.key_listing import count_still_connected
 
 RECHECK_COVERAGE_AFTER = timedelta(minutes=15)
 """How long after a change the operator should check the coverage again. An HSM that is added in the meantime gets its

@@ -12,7 +12,7 @@ from dataclasses import replace
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.rules.plan import Plan, Precondition
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 
 
 def add_key_checks(plan: Plan, user: str, listing: ClusterKeyListing) -> Plan:

@@ -37,7 +37,7 @@ from hsmctl.kms.stores import NewStoreInputs
 from hsmctl.recovery.rules.drill_steps import DrillAction
 from hsmctl.status.rules.drill_leftovers import drill_of
 from hsmctl.status.rules.unfinished import hsm_cost
-from hsmctl.sync.repair import RepairAction
+from hsmctl.sync.repairing.key_repair import RepairAction
 from hsmctl.token.rules.key import PAIRED, Identity, ObjectClass
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import uri_of

@@ -41,7 +41,7 @@ _PLAYBOOKS: Mapping[str, tuple[str, str]] = {
     "mtls": ("hsmctl.access.mtls", "MutualTls"),
     "quorum": ("hsmctl.access.quorum", "Quorums"),
     "recovery": ("hsmctl.recovery.drills", "Drills"),
-    "sync": ("hsmctl.sync.repair", "KeyRepair"),
+    "sync": ("hsmctl.sync.repairing.key_repair", "KeyRepair"),
     "user": ("hsmctl.access.user", "UserAccounts"),
 }
 """By the noun that a plan stores, the module and class of the service whose `playbook()` runs the plan."""
@@ -188,7 +188,7 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
         waivers: The operator's reasons for overriding such checks.
     """
     from hsmctl.access.reach_check import ReachCheck
-    from hsmctl.sync.removal_check import RemovalCheck
+    from hsmctl.sync.removing.removal_check import RemovalCheck
 
     plan = connection.use(ReachCheck).add_reach_check(plan, waivers)
     plan = connection.use(RemovalCheck).add_last_copy_check(plan, waivers)
@@ -198,7 +198,7 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
 def plan_repair(connection: Connection, cluster: Cluster, hsm: str, waivers: Waivers, wait: timedelta | None) -> Plan:
     """Plan the replacement of a faulty HSM, with the check that no client needs it."""
     from hsmctl.access.reach_check import ReachCheck
-    from hsmctl.sync.hsm_repair import HsmRepairs
+    from hsmctl.sync.repairing.hsm_repair import HsmRepairs
 
     plan = connection.use(HsmRepairs).plan(cluster, hsm, waivers, wait)
     return connection.use(ReachCheck).add_reach_check(plan, waivers)

@@ -21,7 +21,7 @@ from hsmctl.state.rules.chain import ACCEPTED, MachineChain
 from hsmctl.state.rules.check_file import CHECKS
 from hsmctl.state.shared_locks import TeamLock
 from hsmctl.state.shared_state import SharedState
-from hsmctl.sync.holds import check_reason
+from hsmctl.sync.removing.holds import check_reason
 
 OFFLINE_FOR = timedelta(hours=1)
 

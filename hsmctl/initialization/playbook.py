@@ -19,8 +19,8 @@ from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.leftovers import Leftovers
-from hsmctl.sync.hsm_repair import HsmRepairs
-from hsmctl.sync.removal_check import RemovalCheck
+from hsmctl.sync.removing.removal_check import RemovalCheck
+from hsmctl.sync.repairing.hsm_repair import HsmRepairs
 
 
 class AllClusterSteps(Service):

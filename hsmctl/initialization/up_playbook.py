@@ -56,7 +56,7 @@ from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.state.rules.observation import Topic
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 

@@ -32,7 +32,7 @@ from hsmctl.key.finding.key_references import KeyReferences
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.labels import future_keys
 from hsmctl.key.using.certificates import KeyCertificates
-from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.replicas.replica_check import ReplicaChecks
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login

@@ -41,8 +41,8 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_loss_ids
 from hsmctl.state.rules.observation import Observation, Scope
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import count_still_connected
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.listing.key_listing import count_still_connected
 from hsmctl.token.rules.key import is_kms_label
 
 _CLOUDTRAIL_HISTORY = timedelta(days=90)

@@ -73,10 +73,10 @@ from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _SHARE_FOR_KEYS = 0.9
 """The share of the remaining time for listing keys. The rest is left for judging those that were listed by then."""

@@ -29,11 +29,11 @@ from hsmctl.recovery.timed_reads import TimedReads
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import RECENT, Observation, Scope
 from hsmctl.status.rules.asymmetric_keys import count_asymmetric
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.sync.rules.evidence.observed import count_keys
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
 _CURRENT_WINDOW = timedelta(minutes=15)

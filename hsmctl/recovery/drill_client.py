@@ -34,7 +34,7 @@ from hsmctl.recovery.rules.drill import RestoredContents
 from hsmctl.recovery.rules.drill_steps import DrillClient
 from hsmctl.recovery.rules.interim import InterimEvidence, log_period
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.key_events import handle_of
 
 

@@ -19,11 +19,11 @@ from hsmctl.connection import Service
 from hsmctl.host.approval import SigningKey
 from hsmctl.recovery.io.manifest_files import SignedManifest, read_manifest
 from hsmctl.recovery.rules.manifest import Manifest, key_entries, user_entries
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _JOURNAL_RECORD = "manifest-signed"
 _FILE_NAME_FORMAT = "%Y%m%dT%H%M%S.%fZ.json"

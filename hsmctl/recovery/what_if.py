@@ -25,9 +25,9 @@ from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.recovery.rules.client_loss import ClientFacts, ClientPlace
 from hsmctl.recovery.rules.what_if import KeyFacts, LossFacts
 from hsmctl.recovery.timed_reads import TimedReads
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.replicas.replica_check import ReplicaChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.token.rules.replica import inventories_of
 

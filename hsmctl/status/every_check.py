@@ -24,9 +24,9 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import ClusterStatus, worst_first
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.check_sources import default_levels
-from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.checking.check_sources import default_levels
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 

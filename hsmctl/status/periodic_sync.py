@@ -24,12 +24,12 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Observation, Subject, Topic
 from hsmctl.status.rules.key_check import needs_key_check
-from hsmctl.sync.check_sources import is_only_counted
-from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.request import Requirements
-from hsmctl.sync.rules.required_keys import RequiredUsers, last_sufficient_check
-from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.checking.check_sources import is_only_counted
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.checking.request import Requirements
+from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check
+from hsmctl.sync.rules.checking.result import EvidenceResult
 
 
 class PeriodicSyncChecks(Service):

@@ -53,14 +53,14 @@ from hsmctl.status.rules.unfinished import (
     work_beside_clusters,
 )
 from hsmctl.status.unfinished import UnfinishedWorkFinder
-from hsmctl.sync.check_sources import is_only_counted, required_users
-from hsmctl.sync.evidence_check import EvidenceChecks
-from hsmctl.sync.new_hsms import new_hsms
-from hsmctl.sync.owner_passwords import password_command
-from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.checking.check_sources import is_only_counted, required_users
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.new_hsms import new_hsms
+from hsmctl.sync.listing.owner_passwords import password_command
+from hsmctl.sync.listing.recent_metrics import RecentMetrics
+from hsmctl.sync.rules.advice.situation import EarlierActions, earlier_actions
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.situation import EarlierActions, earlier_actions
 
 _SESSIONS = "HsmSessionCount"
 _JUDGING_SECONDS = 0.5

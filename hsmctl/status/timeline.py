@@ -44,7 +44,7 @@ from hsmctl.status.rules.timeline import (
     log_note,
     log_remark,
 )
-from hsmctl.sync.key_labels import KeyLabelCache
+from hsmctl.sync.listing.key_labels import KeyLabelCache
 
 HISTORY = timedelta(days=90)
 """How far CloudTrail's event history goes back."""

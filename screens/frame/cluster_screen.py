@@ -19,7 +19,7 @@ from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.table import Table
-from hsmctl.sync.rules.repair_list import FinishedRepair
+from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair
 
 
 class ClusterOrTokenScreen(BaseScreen):

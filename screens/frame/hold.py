@@ -15,7 +15,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster

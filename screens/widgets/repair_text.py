@@ -11,8 +11,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
+from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
-from hsmctl.sync.rules.repair_list import FinishedRepair, Repair
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 

@@ -16,7 +16,7 @@ from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load
 from hsmctl.connection import Connection
 from hsmctl.host.rules.user import Role
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.listing.key_listing import KeyListings
 
 ROUNDS = 3
 USERS = ("ops_cu", *(f"application{number}" for number in range(1, 8)))

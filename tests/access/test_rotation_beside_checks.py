@@ -20,9 +20,9 @@ from hsmctl.connection.adapters import login_gate
 from hsmctl.password.passwords import Passwords
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
-from hsmctl.sync.checks import KnownTarget, SyncChecks
+from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.commands.watch import repeat_check
-from hsmctl.sync.rules.request import SyncRequest
+from hsmctl.sync.rules.checking.request import SyncRequest
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 

@@ -16,9 +16,9 @@ from hsmctl.connection import Connection
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.state.recall import recall
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
-from hsmctl.sync.checks import KnownTarget, SyncChecks
+from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
 from hsmctl.sync.commands.watch import repeat_check
-from hsmctl.sync.rules.request import SyncRequest
+from hsmctl.sync.rules.checking.request import SyncRequest
 
 pytestmark = pytest.mark.extended
 

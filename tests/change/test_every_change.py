@@ -99,7 +99,7 @@ OTHER_READERS = (
     "hsmctl/integration/inspection.py",
     "hsmctl/key/creating/if_missing.py",
     "hsmctl/kms/existing.py",
-    "hsmctl/sync/checks.py",
+    "hsmctl/sync/checking/checks.py",
 )
 
 

@@ -17,7 +17,7 @@ from support.token.memory_tokens import FakeToken
 from support.verb_table import CLONE, VERBS
 from support.world import CLUSTER, HSMS, World, three_hsms
 
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 
 pytestmark = pytest.mark.extended
 

@@ -11,7 +11,7 @@ from support.world import CLUSTER, World
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 
 OWN = owned_key(1, "tls", "crypto_user")
 SHARED = owned_key(2, "invoices", "billing", shared={"crypto_user": "full"})

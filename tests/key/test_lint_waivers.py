@@ -10,7 +10,7 @@ from support.world import CLUSTER, NOW, World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.waiver import Waiver
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 
 OWN = owned_key(1, "tls", "crypto_user", attributes={"local": True})
 CARDS = owned_key(2, "cards", "payments", attributes={"extractable": True, "local": True})

@@ -15,7 +15,7 @@ from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.finding.listing import Keys, ReplicaListing
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.replica_check import ReplicaChecks
+from hsmctl.sync.replicas.replica_check import ReplicaChecks
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec

@@ -9,7 +9,7 @@ from support.sync.applications import context_with_passwords, hold_keys, owned_k
 from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 

@@ -9,7 +9,7 @@ from support.world import CLUSTER, World
 
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 DELETE = f"--now test --confirm {CLUSTER[-6:]}"

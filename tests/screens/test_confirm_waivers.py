@@ -30,7 +30,7 @@ from hsmctl.connection import Connection
 from hsmctl.net.rules.last_path import no_client_cut_off
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.state.io.hold_files import FileHolds
-from hsmctl.sync.rules.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
+from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
 
 pytestmark = pytest.mark.extended
 

@@ -30,8 +30,8 @@ from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.words.problem_count import needing_attention
 from hsmctl.screens.views.fleet.panels import FleetPanels
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.repair_list import Repair, RepairRow
 
 pytestmark = pytest.mark.extended
 

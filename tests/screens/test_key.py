@@ -27,7 +27,7 @@ from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.views.key.details import key_lines
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, KeyPast
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.key import Key, KeyKind, KeySpec, ObjectClass
 

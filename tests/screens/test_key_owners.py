@@ -11,8 +11,8 @@ from hsmctl.app import forms
 from hsmctl.screens.state.content.key_rows import key_rows, list_keys
 from hsmctl.screens.state.facts.cli_listing import CliListing
 from hsmctl.screens.state.facts.sync_check import SyncCheck
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 
 pytestmark = pytest.mark.extended
 

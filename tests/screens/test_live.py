@@ -27,7 +27,7 @@ from hsmctl.screens.state.facts.sync_check import CheckOptions
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.status.rules.problem import Cause
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.io.pin_breaker import FileBreaker
 
 pytestmark = pytest.mark.extended

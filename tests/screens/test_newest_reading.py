@@ -16,8 +16,8 @@ from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.settings.followed_settings import FollowedSettings, adds_prompt, read_saved_context
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import Key, ObjectClass
 
 pytestmark = pytest.mark.extended

@@ -16,7 +16,7 @@ from hsmctl.screens.frame.fix import fix_action, open_fix
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.state.commands.command_list import COMMON
 from hsmctl.screens.widgets.wait_window import WaitWindow
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 pytestmark = pytest.mark.extended
 

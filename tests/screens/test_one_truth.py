@@ -11,7 +11,7 @@ from support.world_faults import FAULTS, KEY, USER, healthy
 
 from hsmctl.base.errors import Denied, PinRefused, Unreachable
 from hsmctl.base.settings import ContextKind
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 
 pytestmark = pytest.mark.extended
 

@@ -20,7 +20,7 @@ from hsmctl.screens.state.commands.plan_offer import PlanOffer
 from hsmctl.screens.state.words.plan_wording import PlanWording
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import cost_lines
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 pytestmark = pytest.mark.extended
 

@@ -11,9 +11,9 @@ from textual.geometry import Size
 from hsmctl.base.settings import ContextKind
 from hsmctl.screens.views.sync.evidence import past_lines
 from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow, finish_repair
+from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.repair_list import Repair, RepairRow, finish_repair
-from hsmctl.sync.rules.situation import Situation
 
 pytestmark = pytest.mark.extended
 

@@ -25,8 +25,8 @@ from hsmctl.status.rules.own_check import with_cluster
 from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
-from hsmctl.sync.check_sources import default_levels
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.check_sources import default_levels
+from hsmctl.sync.checking.checks import SyncChecks
 
 pytestmark = pytest.mark.extended
 

@@ -10,6 +10,7 @@ from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.verdicts import signs
 from hsmctl.screens.state.verdicts.signs import NO_FINDING, everything, hsm_subject, key_subject, sign_of
 from hsmctl.status.rules.problem import Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.repair_checklist import Repair
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     EvidenceLevel,
@@ -18,7 +19,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncFinding,
     SyncSeverity,
 )
-from hsmctl.sync.rules.repair_list import Repair
 
 pytestmark = pytest.mark.extended
 

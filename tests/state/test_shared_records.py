@@ -9,7 +9,7 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.state_url import state_url
 from hsmctl.state.rules.chain import entry_key
 from hsmctl.state.rules.initialization import Initialization
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 HOLD = ("sync", "hold", "set", CLUSTER, "--reason")
 

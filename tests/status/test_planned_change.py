@@ -15,8 +15,8 @@ from support.world import CLUSTER, HSMS
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.skipped_hosts import HostDown
-from hsmctl.sync.checks import SyncChecks
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 REMOVAL = f"{REMOVE} --update-clients"

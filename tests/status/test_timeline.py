@@ -15,7 +15,7 @@ from hsmctl.change.rules.event import OperationFinished
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline
 from hsmctl.status.timeline import Timelines
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 OURS = "arn:aws:iam::111122223333:user/ops"
 

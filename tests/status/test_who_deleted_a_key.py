@@ -14,9 +14,9 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.rules.audit_log import LOGIN, TOMBSTONE
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.status.timeline import Timelines
-from hsmctl.sync.key_labels import KeyLabelCache
-from hsmctl.sync.rules.key_labels import ListedLabel, label_at, with_listing
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.listing.key_labels import KeyLabelCache
+from hsmctl.sync.rules.evidence.key_labels import ListedLabel, label_at, with_listing
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 
 HOUR = timedelta(hours=1)
 KEY = ReportedKey(reference="0x07", label="db-kek", coverage="full")

@@ -34,8 +34,8 @@ from hsmctl.host.rules.user import ADMIN_NAME, KMS_USER, Role
 from hsmctl.integration.rules.oracle import MASTER_KEY
 from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.places import PasswordPlaces
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 from hsmctl.token.rules.key import ObjectClass
 

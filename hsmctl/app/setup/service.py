@@ -26,11 +26,11 @@ from hsmctl.connection import Connection
 from hsmctl.host.io.cli_answers import bug_report_advice
 from hsmctl.host.io.cli_transcript import CliTranscript
 from hsmctl.host.io.cli_trial import cli_trial
-from hsmctl.sync.checks import KnownTarget, SyncChecks
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.checking.request import SyncRequest
+from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.request import SyncRequest
-from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _WORST_FIRST = (ExitCode.NO, ExitCode.PARTIAL, ExitCode.UNKNOWN)

@@ -27,7 +27,7 @@ from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import KMS_USER, HsmUser
 from hsmctl.password.history import source_text
 from hsmctl.password.places import PasswordPlaces, sources_by_user
-from hsmctl.sync.key_listing import KeyListings, ListingLogins
+from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
 
 _PLACE_HELP = (
     "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."

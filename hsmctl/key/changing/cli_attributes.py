@@ -31,7 +31,7 @@ from hsmctl.key.rules.attribute_limits import as_on_every_hsm, change_refusals, 
 from hsmctl.key.rules.change_steps import attributes_of_inputs, identity_after, value_as_text
 from hsmctl.key.rules.share_checks import approval_checks, key_approvers, owner_checks
 from hsmctl.key.rules.sharing import Reports
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import Identity, Key, text
 from hsmctl.token.rules.key_data import Value
 from hsmctl.token.rules.key_record import key_of_inputs

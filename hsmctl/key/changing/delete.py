@@ -52,7 +52,7 @@ from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
 from hsmctl.state.remember import remember_deletion
 from hsmctl.state.rules.observation import StoredFinding
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, find_same_object
 from hsmctl.token.rules.key import Key, ObjectClass, text

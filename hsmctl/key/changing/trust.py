@@ -33,7 +33,7 @@ from hsmctl.key.changing.planning import ChangePlanning, ChangeScope, ChooseKeys
 from hsmctl.key.finding.cli_reports import ClusterKeys, report_by_reference
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import Key
 
 TRUSTED = "trusted"

@@ -33,7 +33,7 @@ from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.sync.key_coverage import KeyPresence
+from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import KeyKind
 from hsmctl.token.rules.key_purpose import PURPOSE_WORDS

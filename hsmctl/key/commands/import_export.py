@@ -44,7 +44,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.using.exporting import KeyExport
-from hsmctl.sync.key_coverage import KeyPresence
+from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_name import KeyName

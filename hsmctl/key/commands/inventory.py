@@ -32,7 +32,7 @@ from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.finding.all_users import AllKeyListings
 from hsmctl.key.finding.cli_reports import keys_on_some_hsms, missing_on_hsm_warnings
 from hsmctl.key.rules.all_keys import AllKeys
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _CSV_COLUMNS = ("label", "object_class", "algorithm", "key_id", "attributes", "fingerprint", "uri")
 

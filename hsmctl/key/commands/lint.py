@@ -36,7 +36,7 @@ from hsmctl.key.rules.key_age import parse_periods
 from hsmctl.key.rules.lint import LintOptions, LintResult, RuleResult, Unjudged
 from hsmctl.key.rules.lint_rules import RULES, Violation
 from hsmctl.key.rules.sharing import FEW
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import name_with_reference
 from hsmctl.token.rules.pkcs11_uri import exact_uris

@@ -37,7 +37,7 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.state.io.key_names import store_key_names
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
@@ -583,7 +583,9 @@ def _other_users(choice: TokenChoice, replica: Replica, users: Sequence[str] | N
     """Describe the other crypto users as not listed; None if their names are unknown."""
     if users is None:
         return None
-    from hsmctl.sync.key_listing import KeyListings  # slow to import, and a token of this machine does not need it
+    from hsmctl.sync.listing.key_listing import (
+        KeyListings,  # slow to import, and a token of this machine does not need it
+    )
 
     listing = choice.session.connection.use(KeyListings).empty_listing(replica.cluster_id)
     why = "only the keys of one user were to be listed"

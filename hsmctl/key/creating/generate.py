@@ -25,7 +25,7 @@ from hsmctl.key.creating.labels import (
 from hsmctl.key.rules.change_steps import new_identities
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.token_errors import generate_or_explain
-from hsmctl.sync.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
+from hsmctl.sync.replicas.key_coverage import CoverageWatch, KeyCoverage, KeyPresence
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.login import Login
@@ -148,7 +148,9 @@ class NewKeys(Service):
     ) -> Iterable[Reading]:
         if not replicas:
             return ()
-        from hsmctl.sync.replica_check import ReplicaChecks  # it loads the comparison, which one token does not need
+        from hsmctl.sync.replicas.replica_check import (
+            ReplicaChecks,  # it loads the comparison, which one token does not need
+        )
 
         return self.use(ReplicaChecks).search(replicas, find, seconds=seconds)
 

@@ -47,7 +47,7 @@ from hsmctl.key.rules.labels import (
     unrelated_holders,
 )
 from hsmctl.key.rules.sharing import reports_of
-from hsmctl.sync.background_session import BackgroundSession
+from hsmctl.sync.replicas.background_session import BackgroundSession
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch, find_same_object
 from hsmctl.token.rules.key import LONGEST_LABEL, Identity, Key, ObjectClass, text
@@ -344,7 +344,7 @@ def check_renaming_with_cli(session: CliSession, replica: Replica, reference: st
     holders = [key for key in keys_with_labels(session, [renamed.label]) if key.token and key.reference != reference]
     if holders:
         from hsmctl.key.finding.cli_reports import report_by_reference  # slow to import, and rarely needed
-        from hsmctl.sync.rules.replicas.hsm_listings import as_key
+        from hsmctl.sync.rules.listing.hsm_listings import as_key
 
         key = replace(as_key(report_by_reference(session, reference)), identity=renamed)
         _enforce(missing_key_label_conflicts(replica.cluster_id, [renamed], holders))

@@ -19,8 +19,8 @@ from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.connection import Service
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import ObjectClass
 
 _GRACE_SECONDS = 1.0

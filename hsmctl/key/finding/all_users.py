@@ -26,10 +26,10 @@ from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reported_identity, reports_of
 from hsmctl.key.rules.token_scope import token_scope
 from hsmctl.password.places import PasswordPlaces
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_count import HighestKeyCount
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.listing.hsm_listings import as_key
+from hsmctl.sync.rules.listing.key_count import HighestKeyCount
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Key

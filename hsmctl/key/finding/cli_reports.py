@@ -28,8 +28,8 @@ from hsmctl.host.rules.user import Role
 from hsmctl.key.finding.cli_search import ReportedSource
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_about, reports_of
-from hsmctl.sync.key_coverage import reported_keys
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.replicas.key_coverage import reported_keys
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.key_search import MOST_SEARCHES
 from hsmctl.token.rules.key import Identity, Key, Material, MaterialKind, ObjectClass
 from hsmctl.token.rules.key_name import KeyName

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import UsageError
 from hsmctl.host.rules.cli_word import cli_label
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import CLASS_NUMBERS, CLASSES, KEY_TYPES, Key, ObjectClass
 from hsmctl.token.rules.key_data import Template, Value
 

@@ -15,7 +15,7 @@ from hsmctl.base.text_format import list_names
 from hsmctl.cluster.rules.count_gaps import counts_by_minute
 from hsmctl.cluster.rules.lasting_gaps import gap_trend
 from hsmctl.connection import Service
-from hsmctl.sync.recent_metrics import RecentMetrics
+from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 _COUNT_SECONDS = 2.0

@@ -27,8 +27,8 @@ from hsmctl.key.finding.cli_reports import (
 )
 from hsmctl.key.finding.listing import Keys
 from hsmctl.key.rules.sharing import reported_identity
-from hsmctl.sync.key_coverage import reported_keys
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.replicas.key_coverage import reported_keys
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName, NoSuchKey

@@ -18,9 +18,9 @@ from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import INCONSISTENT
 from hsmctl.key.finding.all_users import key_from_report
-from hsmctl.sync.key_listing import KeyListings
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.key_scope import UnlistedReason
+from hsmctl.sync.listing.key_listing import KeyListings
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.token.login import Login
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_name import KeyName

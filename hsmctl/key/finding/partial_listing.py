@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from hsmctl.base.progress import Activity
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key import Key
 
 

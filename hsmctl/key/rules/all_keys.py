@@ -13,8 +13,8 @@ from hsmctl.base.settings.hints import ClusterSection, set_token_cluster
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports
 from hsmctl.key.rules.token_scope import UNREADABLE_FIX
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason
-from hsmctl.sync.rules.required_keys import accept_command
+from hsmctl.sync.rules.checking.required_keys import accept_command
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason
 from hsmctl.token.rules.replica import Inventory, Replica
 
 

@@ -21,7 +21,7 @@ from hsmctl.key.rules.ca_keys import find_ca_keys
 from hsmctl.key.rules.key_age import KeyOrigins, Period, age_check
 from hsmctl.key.rules.lint_rules import RULES, Broken, Doubt, Rule, Violation
 from hsmctl.key.rules.sharing import FEW, Reports, sharing_check, users_of, with_reported_attributes
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
 from hsmctl.token.rules.key_name import ambiguous_labels
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris

@@ -18,7 +18,7 @@ from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.key.rules.labels import unrelated_holders
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_purpose import USES

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
 from hsmctl.token.rules.replica import Inventory
 
 UNREADABLE_FIX = "try again, and check that the keys are in sync"

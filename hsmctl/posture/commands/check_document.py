@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -29,7 +29,7 @@ from hsmctl.recovery.commands.finding_output import check_of, finding_lines
 from hsmctl.recovery.output_kinds import MANIFEST_FILE
 from hsmctl.recovery.rules.finding import BAD, OK, UNKNOWN, WARN, worst
 from hsmctl.recovery.rules.proof import PROOF_AGE, RecoveryReport
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 
 _HOME_HEADLINES = {BAD: "recovery is at risk", WARN: "restore test passed with warnings", OK: "restore test passed"}
 _STANDBY_HEADLINES = {

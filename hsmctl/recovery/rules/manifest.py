@@ -17,7 +17,7 @@ from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import printable, short_label
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, Role
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedReason, UnlistedUser
 
 USER = "user"
 """The `kind` of a user's entry."""

@@ -22,7 +22,7 @@ from hsmctl.recovery.rules.client_loss import ClientFacts, judge_client
 from hsmctl.recovery.rules.finding import BAD, OK, WARN, RecoveryFinding, unread, worst
 from hsmctl.recovery.rules.sole_copies import TOPIC, judge_keys_by_evidence, judge_keys_by_inventory
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.replica import Reading
 
 KeyFacts = ClusterEvidence | tuple[Reading, ...]

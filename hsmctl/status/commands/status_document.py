@@ -28,7 +28,7 @@ from hsmctl.status.rules.status import ClusterStatus, exit_code
 from hsmctl.status.rules.unfinished import UnfinishedWork
 from hsmctl.status.status import RegionReader, RegionStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, ClusterEvidence, EvidenceKind, EvidenceLevel, NextStep
-from hsmctl.sync.rules.unlisted_owners import owner_names
+from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 
 T = TypeVar("T")
 

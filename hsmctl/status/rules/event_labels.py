@@ -15,7 +15,7 @@ from datetime import datetime
 from hsmctl.base.text_format import printable
 from hsmctl.cluster.rules.audit_log import CREATES, TOMBSTONE
 from hsmctl.status.rules.timeline import Importance, TimelineEvent
-from hsmctl.sync.rules.key_labels import ListedLabel, label_at
+from hsmctl.sync.rules.evidence.key_labels import ListedLabel, label_at
 
 
 def with_labels(events: Sequence[TimelineEvent], listed_labels: Iterable[ListedLabel]) -> Iterator[TimelineEvent]:

@@ -32,10 +32,10 @@ from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.status.rules.problem import Problem
+from hsmctl.sync.rules.advice.situation import EarlierActions, Situation
+from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.required_keys import RequiredUsers, last_sufficient_check
-from hsmctl.sync.rules.situation import EarlierActions, Situation
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding
@@ -197,7 +197,7 @@ class Facts:
 
     @cached_property
     def situation(self) -> Situation:
-        """The facts from which `sync/rules/next_steps.py` decides the next step for each problem."""
+        """The facts from which `sync/rules/advice/next_steps.py` decides the next step for each problem."""
         series = self.coverage.value.evidence.series if isinstance(self.coverage, Ok) else {}
         return Situation(
             cluster=self.cluster,

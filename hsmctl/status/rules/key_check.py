@@ -16,15 +16,15 @@ from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
-from hsmctl.sync.rules.required_keys import (
+from hsmctl.sync.rules.checking.required_keys import (
     accept_command,
     key_checks,
     only_needs_time,
     unaccepted_users,
     why_unaccepted,
 )
-from hsmctl.sync.rules.result import EvidenceResult
+from hsmctl.sync.rules.checking.result import EvidenceResult
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
 _DIFFERENCES = (Cause.MISSING, Cause.DIFFERS, Cause.LASTING_GAP, Cause.CHECK_FAILED)
 """The causes that mean that HSMs differ: something is missing or different, an HSM's count stays behind for no known

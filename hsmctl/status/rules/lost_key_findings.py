@@ -11,8 +11,8 @@ from hsmctl.state.rules.lost_keys import ExpectedBy, is_lost_key, source_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.repair_list import checklist_of_steps
 
 
 def judge_lost_keys(facts: Facts) -> Iterator[Problem]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hsmctl.base.command import Command
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
-from hsmctl.sync.rules.repair_list import checklist_of_steps
 
 
 def partial_password_problem(stored: OpenProblem, cluster_id: str) -> Problem:

@@ -24,8 +24,8 @@ from hsmctl.base.scale import NagiosState, Scale
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.sync.rules.advice.repair_checklist import Repair
     from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, SyncFinding
-    from hsmctl.sync.rules.repair_list import Repair
 
 
 class StatusSeverity(Scale):

@@ -1,8 +1,8 @@
 """Attaches to each problem of a cluster the steps that the operator should take; `cluster_status` calls it.
 
-`sync/rules/next_steps.py` decides the steps from the cluster's whole *situation*, because they depend on each other.
-For a key that is missing on one HSM, for example, they include setting a hold and replacing that HSM, and which is
-*due* depends on what was done already.
+`sync/rules/advice/next_steps.py` decides the steps from the cluster's whole *situation*, because they depend on each
+other. For a key that is missing on one HSM, for example, they include setting a hold and replacing that HSM, and which
+is *due* depends on what was done already.
 
 This module chooses the rule for each problem, and stores the result as its `Remedy`. A *repair* is the same steps as
 the numbered list that the terminal UI shows.
@@ -19,9 +19,7 @@ from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
-from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
-from hsmctl.sync.rules.next_steps import (
+from hsmctl.sync.rules.advice.next_steps import (
     Steps,
     changing_cluster_steps,
     failed_hsm_steps,
@@ -32,8 +30,10 @@ from hsmctl.sync.rules.next_steps import (
     with_next_steps,
     with_resumption,
 )
-from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
-from hsmctl.sync.rules.situation import Situation
+from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
+from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
+from hsmctl.sync.rules.evidence.observed import MOST_DETAILED
 from hsmctl.token.rules.login_advice import reset_command
 
 

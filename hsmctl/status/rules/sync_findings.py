@@ -53,8 +53,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
+from hsmctl.sync.rules.evidence.problem_findings import current_finding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
-from hsmctl.sync.rules.problem_findings import current_finding
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"

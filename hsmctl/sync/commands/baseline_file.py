@@ -19,7 +19,7 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
 from hsmctl.base.text_format import shell_word
 from hsmctl.base.typed_json import StoredForm, read_as
-from hsmctl.sync.rules.replicas.baseline import Baseline, BaselineKey, keys_of_name
+from hsmctl.sync.rules.checking.baseline import Baseline, BaselineKey, keys_of_name
 from hsmctl.token.rules.key import Identity, Material
 
 _SCHEMA = "hsmctl/sync.baseline@1"

@@ -19,7 +19,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
-from hsmctl.sync.canary import MAX_KEYS, Canaries, Canary, CanaryRun
+from hsmctl.sync.checking.canary import MAX_KEYS, Canaries, Canary, CanaryRun
 from hsmctl.token.replicas import with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.replica import Replica

@@ -19,7 +19,7 @@ from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import pluralize
 from hsmctl.cli.problem_text import MORE_IN_WIDE
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
-from hsmctl.sync.all_clusters import ClusterOutcome, Skipped
+from hsmctl.sync.checking.all_clusters import ClusterOutcome, Skipped
 from hsmctl.sync.commands.evidence_report import (
     CoverageDocument,
     coverage_check,
@@ -30,8 +30,8 @@ from hsmctl.sync.commands.evidence_report import (
     unchecked_keys_note,
 )
 from hsmctl.sync.commands.replica_report import CHECK, SyncReport, comparison_check, comparison_document
+from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
-from hsmctl.sync.rules.result import EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict, check_mark
 
 _SKIPPED = "skipped"

@@ -28,9 +28,10 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.checking.request import SyncRequest
 from hsmctl.sync.rules.evidence.cluster_settings import (
     ABSENT,
     ClusterSettings,
@@ -39,11 +40,10 @@ from hsmctl.sync.rules.evidence.cluster_settings import (
     compare_settings,
     settings_of,
 )
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.replicas.difference import Difference, compare_sides, grade_of_difference
-from hsmctl.sync.rules.request import SyncRequest
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.replica import Reading
 

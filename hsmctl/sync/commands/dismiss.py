@@ -15,7 +15,7 @@ from hsmctl.cli.parameters import CLUSTER_NAME
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import View
-from hsmctl.sync.dismissals import Dismissals
+from hsmctl.sync.repairing.dismissals import Dismissals
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,6 +27,7 @@ from hsmctl.sync.commands.finding_text import (
     further_keys_note,
     short_note,
 )
+from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     Clue,
@@ -39,9 +40,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import ComparedItem, HsmCounts
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
-from hsmctl.sync.rules.key_scope import KeyScope
-from hsmctl.sync.rules.result import EvidenceResult
-from hsmctl.sync.rules.unlisted_owners import owner_names
+from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 _MOST_EXPLAINED = 3

@@ -11,8 +11,8 @@ from datetime import datetime, timedelta
 
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import age, join_first_names, short_label
+from hsmctl.sync.rules.advice.next_steps import ATTACH_EVIDENCE
 from hsmctl.sync.rules.evidence.cluster_evidence import AlternativeStep, Clue, NextStep, StepAction
-from hsmctl.sync.rules.next_steps import ATTACH_EVIDENCE
 
 _MOST_NAMED = 10
 """How many further missing keys one problem names."""

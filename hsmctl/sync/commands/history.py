@@ -24,7 +24,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.rules.history import HistorySummary, sparks, summarize_checks
+from hsmctl.sync.rules.checking.history import HistorySummary, sparks, summarize_checks
 from hsmctl.sync.rules.verdict import check_mark
 
 _MOST_NAMED = 10

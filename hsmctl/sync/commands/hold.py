@@ -22,7 +22,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import View, list_view
-from hsmctl.sync.holds import ClusterHolds
+from hsmctl.sync.removing.holds import ClusterHolds
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

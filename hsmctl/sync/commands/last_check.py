@@ -17,7 +17,7 @@ from hsmctl.cli.session import Session
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Subject
 from hsmctl.state.rules.open_problems import open_problems
-from hsmctl.sync.rules.problem_findings import current_finding
+from hsmctl.sync.rules.evidence.problem_findings import current_finding
 
 _MOST_NAMED = 3
 """How many open problems the line names."""

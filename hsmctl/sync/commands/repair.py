@@ -18,7 +18,7 @@ from hsmctl.cli.change import ChangeOptions, changes, completable, run_change
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, crypto_user_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.sync.repair import KeyNotEverywhere, KeyRepair
+from hsmctl.sync.repairing.key_repair import KeyNotEverywhere, KeyRepair
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep
 
 

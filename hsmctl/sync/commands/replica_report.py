@@ -38,14 +38,14 @@ from hsmctl.sync.commands.evidence_report import (
     coverage_document,
     coverage_lines,
 )
-from hsmctl.sync.replica_check import MAX_READS
-from hsmctl.sync.rules.copies import ScarceKey
-from hsmctl.sync.rules.key_scope import KeyScope
-from hsmctl.sync.rules.replicas.baseline import BaselineChanges, BaselineDifference, KeyFate
+from hsmctl.sync.replicas.replica_check import MAX_READS
+from hsmctl.sync.rules.checking.baseline import BaselineChanges, BaselineDifference, KeyFate
+from hsmctl.sync.rules.checking.min_copies import ScarceKey
+from hsmctl.sync.rules.checking.result import ComparisonResult
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import VisibleScope
 from hsmctl.sync.rules.replicas.remarks import remarks
-from hsmctl.sync.rules.result import ComparisonResult
 from hsmctl.sync.rules.verdict import SyncVerdict, check_mark
 from hsmctl.token.rules.key import Identity, text
 from hsmctl.token.rules.key_name import name_with_reference

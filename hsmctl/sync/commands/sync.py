@@ -20,19 +20,19 @@ from hsmctl.cli.parameters import CLUSTER_NAME, Completed, OutputPath, Rare, tim
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.password.places import PasswordPlaces
-from hsmctl.sync.all_clusters import AllClusterChecks, ClusterOutcome
-from hsmctl.sync.check_sources import has_evidence
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.all_clusters import AllClusterChecks, ClusterOutcome
+from hsmctl.sync.checking.check_sources import has_evidence
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.commands.baseline_file import BASELINE_FILE, load_baseline, save_baseline
 from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
 from hsmctl.sync.commands.replica_report import CHECK, comparison_document
 from hsmctl.sync.commands.typed_target import TypedTarget
+from hsmctl.sync.rules.checking.baseline import make_baseline
+from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
+from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.replicas.baseline import make_baseline
 from hsmctl.sync.rules.replicas.comparison import only_cluster
-from hsmctl.sync.rules.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
-from hsmctl.sync.rules.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import inventories_of
 
@@ -173,7 +173,7 @@ _MODULES = {
     "diff": "diff",
     "history": "history",
     "report": "history",
-    "evidence": "evidence",
+    "evidence": "support_case",
     "canary": "canary",
     "repair": "repair",
     "hold": "hold",

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Cluster
 from hsmctl.cli.key_tokens import key_replicas
 from hsmctl.cli.session import Session
-from hsmctl.sync.checks import Progress
+from hsmctl.sync.checking.checks import Progress
 from hsmctl.sync.commands.replica_report import progress_line
 from hsmctl.token.rules.replica import Reading, Replica
 

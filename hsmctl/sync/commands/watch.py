@@ -22,15 +22,15 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.check_sources import choose_sources
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.check_sources import choose_sources
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.commands.typed_target import TypedTarget
-from hsmctl.sync.rules.changes import ABSENT, NOT_SEEN, SyncChange, SyncChangeKind
+from hsmctl.sync.rules.checking.request import LAB_NODE, SyncRequest
+from hsmctl.sync.rules.checking.result import SyncResult
+from hsmctl.sync.rules.checking.watch import Watch
+from hsmctl.sync.rules.checking.watch_changes import ABSENT, NOT_SEEN, SyncChange, SyncChangeKind
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, SyncSeverity
-from hsmctl.sync.rules.request import LAB_NODE, SyncRequest
-from hsmctl.sync.rules.result import SyncResult
 from hsmctl.sync.rules.verdict import SyncVerdict
-from hsmctl.sync.rules.watch import Watch
 
 _NOT_CHECKED = "not checked"
 

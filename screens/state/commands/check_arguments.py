@@ -13,8 +13,8 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.connection import Connection
 from hsmctl.screens.state.facts.sync_check import CheckOptions
-from hsmctl.sync.check_sources import choose_sources
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.check_sources import choose_sources
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.commands.sync import check_sync
 
 _ACCEPTED_OPTIONS = ("cluster", "via", "client", "deadline", "deep", "yes")

@@ -49,10 +49,10 @@ from hsmctl.screens.state.verdicts.signs import (
 )
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.status.rules.problem import Cause
-from hsmctl.sync.key_listing import KeyListings
+from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import SESSION, ClusterEvidence
 from hsmctl.sync.rules.evidence.key_findings import KEY_VALUE_ATTRIBUTES
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 from hsmctl.token.rules.key_pairs import KeyGroup, group_pairs

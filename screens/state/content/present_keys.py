@@ -21,7 +21,7 @@ from hsmctl.key.finding.listing import ReplicaListing
 from hsmctl.key.rules.all_keys import AllKeys
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.screens.state.facts.cli_listing import CliListing
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.key import Key, MaterialKind
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
 from hsmctl.token.rules.replica import Inventory

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence
-from hsmctl.sync.rules.key_listing import ClusterKeyListing
-from hsmctl.sync.rules.key_scope import UnlistedReason
+from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 
 
 class CliListing(NamedTuple):

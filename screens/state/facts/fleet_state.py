@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from hsmctl.status.rules.facts import Facts
     from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
-    from hsmctl.sync.rules.repair_list import FinishedRepair
+    from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair
 
 _EMPTY_MAPPING: Mapping[str, Any] = MappingProxyType({})
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Denied, HsmctlError, LoginBlocked, PinRefused, UsageError
 from hsmctl.base.evidence import Outcome
 from hsmctl.base.marks import Tone
-from hsmctl.sync.rules.request import SyncRequest
+from hsmctl.sync.rules.checking.request import SyncRequest
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster

@@ -15,8 +15,14 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.sync.rules.repair_list import FinishedRepair, Repair, awaiting_release, finish_repair, releasing_itself
-from hsmctl.sync.rules.situation import Situation
+from hsmctl.sync.rules.advice.repair_checklist import (
+    FinishedRepair,
+    Repair,
+    awaiting_release,
+    finish_repair,
+    releasing_itself,
+)
+from hsmctl.sync.rules.advice.situation import Situation
 
 
 class _OpenRepair(NamedTuple):

@@ -452,7 +452,7 @@ class ContextSession:
         cluster coverage. As in `sync check`, that holds for the lab too. Several tokens of a context are compared in
         addition.
         """
-        from hsmctl.sync.check_sources import has_evidence
+        from hsmctl.sync.checking.check_sources import has_evidence
 
         return has_evidence(self.connection.context, cluster.cluster_id)
 

@@ -22,11 +22,11 @@ from hsmctl.screens.state.background.background_threads import call, stream_call
 from hsmctl.screens.state.facts.check_summary import CheckSummary, summarize
 from hsmctl.screens.state.facts.sync_check import CheckOptions, SyncCheck
 from hsmctl.state.rules.past_check import PastCheck
-from hsmctl.sync.checks import KnownTarget, Progress, SyncChecks
-from hsmctl.sync.rules.history import history_scope
+from hsmctl.sync.checking.checks import KnownTarget, Progress, SyncChecks
+from hsmctl.sync.rules.checking.history import history_scope
+from hsmctl.sync.rules.checking.result import EvidenceResult, SyncResult
 from hsmctl.sync.rules.replicas.comparison import Report, compare
 from hsmctl.sync.rules.replicas.confirmation import differing_copies, mark_unconfirmed
-from hsmctl.sync.rules.result import EvidenceResult, SyncResult
 from hsmctl.token.rules.key import Identity
 from hsmctl.token.rules.replica import Reading, Replica
 

@@ -55,7 +55,7 @@ from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import Importance, TimelineEvent, audit_log_events
-from hsmctl.sync.key_labels import KeyLabelCache
+from hsmctl.sync.listing.key_labels import KeyLabelCache
 
 _DELIVERY_DELAY = timedelta(minutes=15)
 """How far each further reading of the audit log goes back, because entries can be delivered late."""

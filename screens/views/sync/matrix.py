@@ -34,7 +34,7 @@ from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tiles import tile_lines
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.history import sparks
+from hsmctl.sync.rules.checking.history import sparks
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Replica

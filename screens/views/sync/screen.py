@@ -68,19 +68,19 @@ from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.sync.rules.advice.next_steps import with_next_steps
+from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps, repair_of_finding
+from hsmctl.sync.rules.checking.request import EACH_HSM
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding
-from hsmctl.sync.rules.next_steps import with_next_steps
-from hsmctl.sync.rules.repair_list import Repair, checklist_of_steps, repair_of_finding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
 from hsmctl.sync.rules.replicas.comparison_findings import row_finding
-from hsmctl.sync.rules.request import EACH_HSM
 
 if TYPE_CHECKING:
     from hsmctl.cluster.rules.audit_log import AuditEntry
     from hsmctl.connection import Connection
+    from hsmctl.sync.repairing.support_case import EvidenceFile
     from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
     from hsmctl.sync.rules.replicas.comparison import Report
-    from hsmctl.sync.support_evidence import EvidenceFile
 
 Row = Compared | sync_matrix.Line
 _PAST_CHECKS = report_command("history", "list the checks of the last 7 days", "sync", "history", key="h")
@@ -712,7 +712,7 @@ def _write_evidence_file(
     connection: Connection, name: str, cluster: Cluster, report: Report | CoverageReport
 ) -> EvidenceFile:
     """Write the evidence for AWS Support, with names redacted. This blocks, so it is called on a thread."""
-    from hsmctl.sync.support_evidence import HISTORY, EvidenceFacts, note_written, write
+    from hsmctl.sync.repairing.support_case import HISTORY, EvidenceFacts, note_written, write
 
     now = connection.clock.now()
     context = connection.context

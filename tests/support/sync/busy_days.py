@@ -33,7 +33,7 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Certainty, EvidenceLevel, SyncSeverity
 
 RATES = (0, 12, 600, 6000)

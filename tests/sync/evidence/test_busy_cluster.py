@@ -15,7 +15,7 @@ from support.world import HSMS, NOW, World, three_hsms
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.checks import SyncChecks
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 MINUTE = timedelta(minutes=1)

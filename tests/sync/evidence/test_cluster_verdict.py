@@ -16,10 +16,10 @@ from hsmctl.cluster.rules.count_gaps import describe_counts
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.sync.rules.advice.next_steps import with_next_steps
+from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, ClusterEvidence, EvidenceLevel, SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.next_steps import with_next_steps
-from hsmctl.sync.rules.situation import Situation
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")

@@ -25,7 +25,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.observed import subjects_seen
-from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 
 USER = HsmUser(name="ops_cu", role="crypto-user", locked="false", coverage="full")
 KEY = ReportedKey(reference="0x01", label="db-kek", coverage="full", owners={"ops_cu": "full"})

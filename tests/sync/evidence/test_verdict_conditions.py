@@ -20,7 +20,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
-from hsmctl.sync.rules.key_scope import UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 

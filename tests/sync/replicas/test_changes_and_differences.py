@@ -6,10 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.sync.readings import key, reading, unreadable
 
-from hsmctl.sync.rules.changes import ComparisonWatch, SyncChange, SyncChangeKind
+from hsmctl.sync.rules.checking.result import comparison_result
+from hsmctl.sync.rules.checking.watch_changes import ComparisonWatch, SyncChange, SyncChangeKind
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.difference import compare_sides
-from hsmctl.sync.rules.result import comparison_result
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.replica import Reading
 

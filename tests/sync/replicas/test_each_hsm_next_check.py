@@ -8,7 +8,7 @@ from support.sync.readings import NOW, key, reading
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.sync.replica_cli_check import ReplicaCliChecks
+from hsmctl.sync.replicas.each_hsm_check import ReplicaCliChecks
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.confirmation import with_new_keys
 

@@ -8,8 +8,8 @@ from datetime import timedelta
 from support.sync.readings import NOW, key, reading, unreadable
 
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.rules.copies import find_scarce_keys
-from hsmctl.sync.rules.replicas.baseline import changes_since, make_baseline
+from hsmctl.sync.rules.checking.baseline import changes_since, make_baseline
+from hsmctl.sync.rules.checking.min_copies import find_scarce_keys
 from hsmctl.sync.rules.replicas.comparison import compare
 from hsmctl.sync.rules.replicas.confirmation import with_new_keys
 from hsmctl.sync.rules.replicas.remarks import RemarkKind, find_mismatched_pairs, remarks

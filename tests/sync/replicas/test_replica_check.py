@@ -13,7 +13,7 @@ from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import HsmctlError, Unreachable
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.sync.replica_check import MAX_READS, ReplicaChecks
+from hsmctl.sync.replicas.replica_check import MAX_READS, ReplicaChecks
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.login import Login

@@ -33,8 +33,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmInfo, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
-from hsmctl.sync.rules.key_count import HighestKeyCount, keeps_changing
-from hsmctl.sync.rules.key_scope import KeyScope, UnlistedUser
+from hsmctl.sync.rules.listing.key_count import HighestKeyCount, keeps_changing
+from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
 KEY_METRIC = "HsmKeysTokenOccupied"

@@ -26,8 +26,8 @@ from hsmctl.state.rules.observation import Memory, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyPast
 from hsmctl.sync.rules.evidence.key_events import logged_keys
+from hsmctl.sync.rules.evidence.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.evidence.stored_findings import from_details
-from hsmctl.sync.rules.sightings import KeyIndex, seen_key
 
 _KEY_DIGESTS_DETAIL = "inventory"
 """The name of the detail that stores the digests of all listed keys."""

@@ -39,7 +39,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
-from hsmctl.sync.rules.replicas.hsm_listings import as_key
+from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key_name import ambiguous_labels
 
 NO_SUSPECT = "the evidence does not show which one lacks it"

@@ -45,10 +45,10 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.key_scope import UnlistedReason
-from hsmctl.sync.rules.sightings import key_sightings, seen_key, with_problem_ids
-from hsmctl.sync.rules.unlisted_owners import UNLISTED_OWNERS
+from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.token.rules.key import ObjectClass
 
 MOST_DETAILED = 100

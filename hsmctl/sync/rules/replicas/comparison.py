@@ -25,7 +25,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.past_check import Cell as Cell
-from hsmctl.sync.rules.key_scope import KeyScope
+from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.sync.rules.replicas.compared_key import ERRORS as ERRORS
 from hsmctl.sync.rules.replicas.compared_key import (
     FIXED_ON_CLOUDHSM,

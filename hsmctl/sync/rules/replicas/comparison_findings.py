@@ -39,11 +39,11 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
+from hsmctl.sync.rules.evidence.sightings import key_sightings, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.replicas.compared_key import ComparedKey
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.replicas.user_keys import NO_KEYS
-from hsmctl.sync.rules.sightings import key_sightings, with_problem_ids
 from hsmctl.token.rules.key import Identity, text
 
 _PHRASES = {

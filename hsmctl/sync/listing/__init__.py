@@ -1,0 +1,1 @@
+"""Lists a cluster's keys through cloudhsm-cli, as every crypto user whose password is stored."""

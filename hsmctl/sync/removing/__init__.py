@@ -1,0 +1,1 @@
+"""Keeps HSMs from being deleted: the search for last copies, and holds."""

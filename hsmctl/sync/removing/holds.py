@@ -1,0 +1,112 @@
+"""Sets and releases holds, for `sync hold` and `sync repair`.
+
+Holds are kept on this machine, or shared with a team in S3.
+"""
+
+from __future__ import annotations
+
+from getpass import getuser
+
+from hsmctl.base.command import Command
+from hsmctl.base.errors import AlreadyExists, NotFound, UsageError
+from hsmctl.change.storage import Hold, HoldsUnread
+from hsmctl.connection import Service
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.sync.rules.advice.situation import HOLD_SET
+from hsmctl.sync.rules.verdict import SyncVerdict
+
+
+class ClusterHolds(Service):
+    """The holds on clusters; the journal records each change with its reason."""
+
+    def all(self) -> tuple[Hold, ...]:
+        """All holds, sorted by cluster.
+
+        Raises:
+            Conflict: a hold cannot be read.
+            HoldsUnread: the team's holds cannot be read.
+        """
+        return self.connection.holds.all()
+
+    def needs_hold(self, cluster_id: str) -> bool:
+        """Return whether the cluster has no hold yet.
+
+        hsmctl works offline if the operator has allowed changes without the team's bucket. If the team's holds then
+        cannot be read, return True: a colleague's hold cannot be relied on. Otherwise `HoldsUnread` is passed on.
+        """
+        try:
+            return self.connection.holds.of(cluster_id) is None
+        except HoldsUnread as error:
+            if not error.offline:
+                raise
+            return True
+
+    def put(self, cluster_id: str, reason: str) -> Hold:
+        """Put a cluster on hold.
+
+        The check for an existing hold goes through `needs_hold`, so that a hold can also be set while hsmctl works
+        offline.
+
+        Raises UsageError if the reason is empty.
+
+        Raises Conflict if the cluster is already on hold; the new reason would replace the old one.
+        """
+        check_reason(reason)
+        if not self.needs_hold(cluster_id):
+            existing = self.connection.holds.of(cluster_id)
+            if existing:
+                why = f"by {existing.set_by}: {existing.reason}"
+                raise AlreadyExists(f"{cluster_id} is already on hold", why, Command("sync hold list", cluster=None))
+        hold = self.new_hold(cluster_id, reason)
+        self.store(hold)
+        return hold
+
+    def new_hold(self, cluster_id: str, reason: str) -> Hold:
+        """Return a hold of this user that begins now, without storing it."""
+        return Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
+
+    def store(self, hold: Hold) -> None:
+        """Record and set the hold of a cluster that has none."""
+        for_keys = self._keys_differ(hold.cluster_id)
+        self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
+        self.connection.holds.put(hold)
+
+    def _keys_differ(self, cluster_id: str) -> bool:
+        """Return whether the cluster's stored history shows that its keys differ between HSMs.
+
+        The result is journaled with a hold as `for_keys`, so that the release of such a hold is suggested only after a
+        check has passed.
+        """
+        now = self.clock.now()
+        cluster_history = recall_if_readable(self.connection.history, cluster_id, now)
+        last_check = cluster_history.last_check(now)
+        if last_check and last_check.verdict == SyncVerdict.NOT_IN_SYNC:
+            return True
+        return any(
+            problem.finding.key and not problem.finding.is_new
+            for problem in unclosed_problems(cluster_history.observations)
+        )
+
+    def release(self, cluster_id: str, reason: str) -> Hold:
+        """Release the hold on a cluster and return it.
+
+        Raises:
+            UsageError: the reason is empty.
+            Conflict: the cluster is not on hold.
+        """
+        check_reason(reason)
+        hold = self.connection.holds.of(cluster_id)
+        if hold is None:
+            raise NotFound(
+                f"{cluster_id} is not on hold", "there is no hold to release", Command("sync hold list", cluster=None)
+            )
+        self.journal.append("hold-released", {"cluster": cluster_id, "reason": reason, "held_for": hold.reason})
+        self.connection.holds.release(cluster_id)
+        return hold
+
+
+def check_reason(reason: str) -> None:
+    """Refuse an empty reason."""
+    if not reason.strip():
+        raise UsageError("--reason", "the reason is empty", "add --reason TEXT; it is recorded in the journal")

@@ -1,0 +1,130 @@
+"""Closes a stored problem because the operator says that it no longer matters, for `sync dismiss`.
+
+A problem that a check has found stays open until a later check sees it fixed, which never happens for a key that was
+lost or deleted unnoticed. Problems are derived from stored observations of the cluster, so a dismissal is stored as one
+more observation, which marks them as dismissed. Warnings about expiring certificates are dismissed here too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict
+from hsmctl.base.text_format import list_names, short_label
+from hsmctl.connection import Service
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.state.recall import recall
+from hsmctl.state.remember import store
+from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
+from hsmctl.state.rules.certificates import (
+    OWN_CERTIFICATES,
+    CertificateKind,
+    CertificateReading,
+    acceptance,
+    certificate_readings,
+)
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
+from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
+from hsmctl.state.rules.open_problems import open_problems
+from hsmctl.sync.removing.holds import check_reason
+
+
+class Dismissals(Service):
+    """Dismisses problems, and records each dismissal with its reason in the journal.
+
+    A later check that finds the problem reports it again. A certificate and a key that no HSM has stay dismissed,
+    because reading them again tells nothing new.
+    """
+
+    def dismiss(self, cluster: Cluster, name: str, reason: str) -> tuple[str, ...]:
+        """Dismiss the open problems with this name or key reference, and return what they said.
+
+        The name can also select certificates, as in `_dismissible_certificates`. These are not problems but part of a
+        *reading*, the stored list of the certificates of one kind on one host. That list is stored again with the
+        certificates marked as dismissed.
+
+        Raises UsageError if the reason is empty, Denied if the context allows no change, and Conflict if there is no
+        such problem.
+        """
+        check_reason(reason)
+        # The operator's reason for changing a protected context; None if none was given.
+        break_glass = self.connection.check_may_write()
+        cluster_id = cluster.cluster_id
+        now = self.clock.now()
+        memory = recall(self.connection.history, cluster_id, now)
+        findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
+        dismissed = [finding for finding in findings if name in _dismissal_names(finding)]
+        sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
+        readings = certificate_readings(memory.observations)
+        certificates = self._dismissible_certificates(readings.values(), name, by_label=not dismissed)
+        sentences += tuple(
+            f"{certificate.title}, valid until {certificate.expires:%Y-%m-%d}" for certificate in certificates
+        )
+        if name == OWN_CERTIFICATES:
+            sentences += ("the expiry of the cluster's own certificates, as far as status reports it now",)
+        if not sentences:
+            expiring = (
+                certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
+            )
+            open_names = {short_label(_dismissal_names(finding)[0]) for finding in findings}
+            open_names.update(
+                short_label(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
+            )
+            what = f"{cluster_id} has no stored problem named {short_label(name)}"
+            why = f"stored problems: {list_names(sorted(open_names)) or 'none'}"
+            raise Conflict(what, why, Command("status", cluster=cluster_id))
+        record = {"cluster": cluster_id, "reason": reason, "problems": sentences, "break_glass": break_glass}
+        loss_ids = [loss_id_of(finding) for finding in dismissed if is_lost_key(finding)]
+        self.journal.append(DISMISSAL_RECORD, {**record, "losses": loss_ids, "what": f"dismissed {name}: {reason}"})
+        # `sightings` says what became of each problem. `follows` is the position of the newest observation that was
+        # read: a problem that another check has found since then stays open.
+        observation = Observation(
+            at=now,
+            follows=memory.position,
+            scope=Scope(method=Method.OPERATOR),
+            sightings={finding.problem_id: Sighting.DISMISSED for finding in dismissed},
+        )
+        digests = {certificate.sha256 for certificate in certificates}
+        sources = {(certificate.kind, certificate.host) for certificate in certificates}
+        notes = [readings[source].with_dismissed(digests).as_observation() for source in sources]
+        if name == OWN_CERTIFICATES:
+            notes.append(acceptance(now))
+        store(self.connection.history, cluster_id, [*notes, observation])
+        return sentences
+
+    def _dismissible_certificates(
+        self, readings: Iterable[CertificateReading], name: str, *, by_label: bool
+    ) -> list[ListedCertificate]:
+        """Return the certificates that `name` refers to and that may be dismissed.
+
+        A client host's certificate may be dismissed only if the host is no longer in the context, so that no check will
+        read it again.
+
+        Args:
+            by_label: False if a key's problem has this name. A stored certificate then matches only by its fingerprint.
+        """
+        present_hosts = {LOCAL, *(entry.name for entry in self.context.clients)}
+        named = []
+        for certificate in list_certificates(readings, self.clock.now()):
+            if certificate.kind is CertificateKind.STORED:
+                has_name = name == certificate.short_fingerprint or (by_label and name == certificate.name)
+                if has_name and certificate.needs_renewal:
+                    named.append(certificate)
+            elif certificate.is_in_use and certificate.host and name == certificate.host and name not in present_hosts:
+                named.append(certificate)
+        return named
+
+
+def _dismissal_names(finding: StoredFinding) -> list[str]:
+    """Return the names by which the operator can dismiss a finding; the first is the one to show."""
+    if is_lost_key(finding):
+        return [finding.name, finding.cause]
+    if finding.subject.topic is Topic.LOGIN:
+        return [finding.subject.name]
+    if finding.subject.topic is Topic.CHECK or not finding.name:
+        return [Topic.CHECK]
+    if finding.key and finding.key.reference:
+        return [finding.name, finding.key.reference]
+    return [finding.name]

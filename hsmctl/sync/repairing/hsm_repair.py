@@ -1,0 +1,373 @@
+"""Plans and runs `hsm replace --repair`, which replaces an HSM that has failed or lacks keys.
+
+The HSMs are created and deleted by the usual steps, and `RemovalCheck` guards the deletion. Each plan starts from what
+it finds, so a repair that has stopped, or was begun with single commands, is finished by repeating the command.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.base.command import Command
+from hsmctl.base.errors import Conflict, Partial
+from hsmctl.base.polling import Wait
+from hsmctl.base.time_limit import end_of_limit
+from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.rules.event import ENDED_EARLY
+from hsmctl.change.rules.impact import HoldTerms, Impact
+from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
+from hsmctl.change.rules.precondition import CheckMarks
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.hsm_steps import add_steps, check_may_add, find_hsm, remove_steps, wait_step
+from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys
+from hsmctl.cluster.rules.scale import hsm_counts
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.connection import Service
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.removing.holds import ClusterHolds
+from hsmctl.sync.removing.removal_check import RemovalCheck
+from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, format_deadline
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.removing.last_copy import LastCopyInputs, support_advice
+from hsmctl.sync.rules.repairing.repair_guard import HsmFault, RepairGuard, RepairTerms
+
+_POLLS_BETWEEN_CHECKS = 8
+"""While it waits for AWS to copy a key, the keys are listed this much more rarely than AWS is usually polled."""
+_UNRESOLVED = "unresolved"
+"""The result that has a problem with keys which outlasts the repair."""
+_CHECK_PERMISSIONS = ("cloudhsm:DescribeClusters", "cloudwatch:GetMetricData")
+
+
+@dataclass(frozen=True, kw_only=True)
+class _NewHold(Inputs):
+    reason: str
+    set_at: str
+    set_by: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class _CopyDeadline(Inputs):
+    faulty: str
+    until: str
+    if_uncertain: str
+    """Until when to wait while the HSM only probably lacks the key."""
+
+
+class HsmRepairs(Service):
+    """Replaces faulty HSMs."""
+
+    def plan(self, cluster: Cluster, name: str, waivers: Waivers, wait: timedelta | None) -> Plan:
+        """Plan what is left of the repair of an HSM.
+
+        Args:
+            wait: How long AWS may still copy a missing key; None for the rest of its usual time.
+        """
+        hsm = find_hsm(cluster, name)
+        if hsm.creation_failed or not has_keys(cluster):
+            remove = Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id)
+            raise Conflict(f"{hsm.hsm_id} needs no repair", "it holds no keys", remove)
+        guard = self._examine(cluster, hsm)
+        faulty = guard.faulty
+        terms = guard.terms()
+        last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
+        unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
+        inputs = LastCopyInputs(leaving=(hsm.hsm_id,), unchecked_reason=unchecked_reason)
+        last_copy = guard.check(inputs, terms)
+        if last_copy.waiver == LAST_COPY_WAIVER:
+            last_copy = last_copy.waived_by(last_copy_reason)
+        hold = self._own_hold(faulty)
+        hold_terms = HoldTerms(own_hold=hold.identity if hold else None)
+        steps = []
+        if hold and faulty.situation.hold is None:
+            steps.append(_hold_step(hold))
+        if faulty.replacements:
+            steps += _waits_for_replacement(faulty)
+        else:
+            waits = list(self._waits_for_copy(faulty, wait, hold_terms))
+            is_faulty = replace(_check_fault(guard), inputs={**inputs.stored(), **terms.stored()})
+            if waits and not is_faulty.holds and guard.evidence.sees_every_key:
+                is_faulty = is_faulty.postponed("nothing is bought")
+                last_copy = last_copy.postponed("nothing is bought")
+            steps += (*waits, *self._addition_steps(faulty, is_faulty, waivers))
+        if _is_urgent(faulty) or _being_created(faulty):
+            last_copy = last_copy.postponed("the HSM is not deleted")
+        if _is_urgent(faulty):
+            hold_terms = replace(hold_terms, stops_only_step="yes")
+        steps += self._removal_steps(faulty, last_copy, hold_terms, waivers)
+        steps.append(_last_step(faulty.situation, hold_terms))
+        title = f"replace {hsm.hsm_id} of {cluster.cluster_id}"
+        if faulty.has_failed or faulty.lacked_keys:
+            title += f" because it {faulty.fault}"
+        joining = 0 if faulty.replacements else 1
+        plan = self.use(Hsms).plan_of_steps(title, cluster, tuple(steps), joining=joining, leaving=[hsm])
+        if joining:
+            return replace(plan, cost="one more HSM until the deletion")
+        return plan
+
+    def added_to(self, playbook: Playbook) -> Playbook:
+        """Return the playbook of clusters with the steps and the check of a repair."""
+        runners = {
+            **playbook.runners,
+            ClusterAction.HOLD_FOR_REPAIR: Runner(
+                self._set_hold, lambda _, __: None, impact=Impact.NONE, needs_lock=False
+            ),
+            ClusterAction.WAIT_KEY_COPY: Runner(self._wait_for_copy, impact=Impact.NONE, needs_lock=False),
+            ClusterAction.FINISH_REPAIR: Runner(self._finish, impact=Impact.NONE),
+        }
+
+        def check_result(plan: Plan, results: StepResults) -> None:
+            playbook.check_result(plan, results)
+            if _UNRESOLVED in results:
+                what = "the HSM is replaced, but the keys are not known to be in order"
+                raise Partial(what, results[_UNRESOLVED], Command("sync check", cluster=plan.cluster_id))
+
+        readers = {**playbook.readers, SafetyCheck.FAULTY: self._check_before_purchase}
+        return replace(playbook, runners=runners, readers=readers, check_result=check_result, stop_note=_stop_note)
+
+    def _examine(self, cluster: Cluster, hsm: Hsm) -> RepairGuard:
+        """Search for last copies. No listing delays the addition for a failed HSM: applications may be down."""
+        if hsm.hsm_id in self.use(RemovalCheck).failed_ids(cluster, hsm):
+            guard = self.use(RemovalCheck).examine(cluster, hsm, is_preview=True)
+            if _is_urgent(guard.faulty):
+                return guard
+        return self.use(RemovalCheck).examine(cluster, hsm)
+
+    def _own_hold(self, faulty: FaultyHsm) -> Hold | None:
+        """Return the hold that the repair may pass and release: one for these keys, or a new one."""
+        situation = faulty.situation
+        if situation.hold is None and faulty.lacked_keys and not faulty.has_failed:
+            return self.use(ClusterHolds).new_hold(situation.cluster.cluster_id, f"{faulty.hsm.hsm_id} {faulty.fault}")
+        is_left_over = situation.actions.is_hold_for_keys and not (faulty.has_failed or situation.key_problems)
+        if faulty.may_pass_hold or is_left_over:
+            return situation.hold
+        return None
+
+    def _waits_for_copy(self, faulty: FaultyHsm, wait: timedelta | None, hold_terms: HoldTerms) -> Iterator[Step]:
+        if faulty.has_failed or not faulty.lacked_keys:
+            return
+        now = self.clock.now()
+        if wait is None:
+            until = (faulty.situation.keys_differ_since or now) + self.context.conveniences.replication_grace
+            if_uncertain = max(now, until) + SETTLED
+        else:
+            until = now + wait
+            if_uncertain = until
+        latest = until if faulty.certainly_lacks_keys else if_uncertain
+        if latest <= now:
+            return
+        end = format_deadline(until) if until > now else "the counts are certain"
+        deadline = _CopyDeadline(faulty=faulty.hsm.hsm_id, until=str(until), if_uncertain=str(if_uncertain))
+        yield Step(
+            action=ClusterAction.WAIT_KEY_COPY,
+            says=f"wait until {end}, and end here if AWS has copied the key",
+            effect=Effect.WAIT,
+            inputs={**deadline.stored(), **hold_terms.stored()},
+            permissions=_CHECK_PERMISSIONS,
+        )
+
+    def _addition_steps(self, faulty: FaultyHsm, is_faulty: Precondition, waivers: Waivers) -> tuple[Step, ...]:
+        cluster = faulty.situation.cluster
+        zone = faulty.hsm.zone
+        if faulty.was_bought_in_vain:
+            reason = f"replacing {faulty.hsm.hsm_id}" if faulty.has_failed else ""
+            add = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone, "--allow-degraded": reason})
+            fix = support_advice(cluster.cluster_id) + "; or add one yourself, and repeat the repair: " + add
+            raise Conflict("a repair buys only one HSM", "one was ordered for this fault already", fix)
+        check_may_add(cluster, [zone])
+        checks = [is_faulty]
+        if not faulty.has_failed:
+            checks += self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers)
+        return add_steps(cluster, [zone], tuple(checks))
+
+    def _removal_steps(
+        self, faulty: FaultyHsm, last_copy: Precondition, hold_terms: HoldTerms, waivers: Waivers
+    ) -> tuple[Step, Step]:
+        cluster = faulty.situation.cluster
+        hsm = faulty.hsm
+        bought = Counter[str]() if faulty.replacements else Counter([hsm.zone])
+        keep = Counter(hsm_counts(cluster)) + bought
+        keep[hsm.zone] -= 1
+        joining = bought + Counter(other.zone for other in _being_created(faulty))
+        removal = Removal(hsm_ids=frozenset({hsm.hsm_id}), keep=dict(keep), joining=dict(joining))
+        keys = [SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.ZONES]
+        if keep.total() > 1:  # a cluster of one HSM keeps its size
+            keys.append(SafetyCheck.SIZE)
+        settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
+        if _being_created(faulty):
+            settled = settled.postponed("the HSM is not deleted")
+        last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
+        delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
+        says = f"check that the other HSMs have every key, then delete {hsm.hsm_id}"
+        return replace(delete, says=says, inputs={**delete.inputs, **hold_terms.stored()}), wait_gone
+
+    def _check_before_purchase(self, planned: Precondition, results: StepResults) -> Precondition:
+        """Check that the HSM still needs a replacement and, unless it has failed, could then be deleted."""
+        cluster = self.account.cluster(results["cluster_id"])
+        inputs = LastCopyInputs.of(planned.inputs)
+        terms = RepairTerms.of(planned.inputs)
+        hsms = existing_hsms(cluster)
+        hsm = next((hsm for hsm in hsms if hsm.hsm_id in inputs.leaving), None)
+        if hsm is None or any(other.hsm_id not in terms.original and other.zone != hsm.zone for other in hsms):
+            why = "AWS or somebody else has added or removed one"
+            raise Conflict("the HSMs have changed", why, Command("status", cluster=cluster.cluster_id))
+        if terms.fault is HsmFault.FAILED:
+            if hsm.hsm_id in self.use(RemovalCheck).failed_ids(cluster, hsm):
+                return planned
+            why = "AWS no longer reports it as degraded or unhealthy"
+            raise Conflict(f"{hsm.hsm_id} is back", why, Command("sync check", cluster=cluster.cluster_id))
+        guard = self.use(RemovalCheck).examine(cluster, hsm)
+        is_faulty = _check_fault(guard)
+        return guard.check(inputs, terms) if is_faulty.holds else is_faulty
+
+    def _set_hold(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        yield from ()
+        inputs = _NewHold.of(step.inputs)
+        holds = self.use(ClusterHolds)
+        cluster_id = results["cluster_id"]
+        if holds.needs_hold(cluster_id):
+            set_at = datetime.fromisoformat(inputs.set_at)
+            holds.store(Hold(cluster_id=cluster_id, reason=inputs.reason, set_at=set_at, set_by=inputs.set_by))
+        return {}
+
+    def _wait_for_copy(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        inputs = _CopyDeadline.of(step.inputs)
+        deadline = datetime.fromisoformat(inputs.until)
+        yield "other changes can run meanwhile; after Ctrl-C, repeat the command"
+        while True:
+            pause = max(1.0, _POLLS_BETWEEN_CHECKS * self.connection.poll_interval)
+            self.clock.sleep(max(0.0, min(pause, (deadline - self.clock.now()).total_seconds())))
+            situation, report = self._check_cluster(results["cluster_id"])
+            hsm = next((hsm for hsm in existing_hsms(situation.cluster) if hsm.hsm_id == inputs.faulty), None)
+            if not _key_trouble(situation, report):
+                outcome = "every HSM has the key now, so none was bought or deleted"
+                return {ENDED_EARLY: outcome, **self._conclude(step, situation, report)}
+            if hsm is None or situation.failed_hsms:
+                return {}
+            is_certain = FaultyHsm(hsm, situation).certainly_lacks_keys
+            deadline = datetime.fromisoformat(inputs.until if is_certain else inputs.if_uncertain)
+            if self.clock.now() >= deadline:
+                return {}
+
+    def _finish(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        situation, report = self._check_cluster(results["cluster_id"])
+        if _key_trouble(situation, report):
+            # A check cannot close what a slower one, begun before the deletion, has stored meanwhile.
+            yield "checking the keys again"
+            situation, report = self._check_cluster(results["cluster_id"])
+        return self._conclude(step, situation, report)
+
+    def _check_cluster(self, cluster_id: str) -> tuple[Situation, CoverageReport]:
+        """Run a sync check with the stored passwords."""
+        cluster = self.account.cluster(cluster_id)
+        levels = self.use(RemovalCheck).levels(cluster)
+        report = self.use(SyncChecks).check_cluster(cluster, levels, None, end_of_limit(self.clock), may_prompt=False)
+        checks = self.use(EvidenceChecks)
+        observations = (*checks.recall(cluster).observations, *filter(None, [report.observation]))
+        return checks.situation(cluster, report.evidence, observations), report
+
+    def _conclude(self, step: Step, situation: Situation, report: CoverageReport) -> StepResults:
+        """Release the repair's hold if no key has a problem, and return what is left to say."""
+        if trouble := _key_trouble(situation, report):
+            return {_UNRESOLVED: trouble}
+        reasons = [*report.evidence.failures.values()]
+        reasons += (f"{unlisted.user}: {unlisted.why}" for unlisted in report.evidence.unlisted if unlisted.has_failed)
+        results = {"check": str(report.verdict)}
+        if reasons:
+            results["check"] += f": {reasons[0]}"
+        if situation.hold and situation.hold.identity == HoldTerms.of(step.inputs).own_hold:
+            self.use(ClusterHolds).release(situation.cluster.cluster_id, "the repair has ended")
+            results["hold"] = "released"
+        return results
+
+
+def _key_trouble(situation: Situation, report: CoverageReport) -> str:
+    """Return the first problem with keys that is open after this check; empty if there is none."""
+    sentences = [problem.finding.says for problem in situation.key_problems]
+    sentences += (gap.sentence for gap in report.findings if gap.name == KEY_METRIC and gap.cause == LASTING_GAP)
+    return next(iter(sentences), "")
+
+
+def _being_created(faulty: FaultyHsm) -> list[Hsm]:
+    return [hsm for hsm in faulty.replacements if hsm.state is HsmState.CREATE_IN_PROGRESS]
+
+
+def _is_urgent(faulty: FaultyHsm) -> bool:
+    """Return whether the HSM has failed, and no other works in its place yet."""
+    return faulty.has_failed and faulty.replacements == _being_created(faulty)
+
+
+def _waits_for_replacement(faulty: FaultyHsm) -> Iterator[Step]:
+    for hsm in _being_created(faulty):
+        wait = wait_step(hsm.zone, len(existing_hsms(faulty.situation.cluster, hsm.zone)), "hsm")
+        yield replace(wait, says=f"wait until {hsm.hsm_id} is ACTIVE")
+
+
+def _check_fault(guard: RepairGuard) -> Precondition:
+    """Check that the HSM's fault is certain enough to buy another."""
+    faulty = guard.faulty
+    hsm_id = faulty.hsm.hsm_id
+    cluster_id = guard.evidence.cluster_id
+    check = Precondition(
+        key=SafetyCheck.FAULTY,
+        what=f"{hsm_id} is faulty",
+        problem=f"{hsm_id} is not known to be faulty",
+        holds=False,
+        fix=Command("sync check", cluster=cluster_id),
+    )
+    if faulty.has_failed or (faulty.certainly_lacks_keys and guard.is_current):
+        return replace(check, holds=True, why=f"it {faulty.fault}")
+    if guard.evidence.connected is not None and not guard.evidence.reaches_all:
+        probe = Command("net probe", cluster=cluster_id, options={"--client": guard.evidence.host})
+        return replace(check, why=f"AWS reports no failure, but {guard.evidence.host} misses an HSM", fix=probe)
+    if guard.risks.failure:
+        return replace(check, why=guard.risks.failure)
+    if faulty.lacked_keys:
+        read = Command("sync check", cluster=cluster_id, options={"--via": "each-hsm"})
+        return replace(check, why=f"it only probably {faulty.fault}", fix=read)
+    return replace(check, why="AWS reports no failure, and no check has found a listed key missing on it")
+
+
+def _hold_step(hold: Hold) -> Step:
+    inputs = _NewHold(reason=hold.reason, set_at=str(hold.set_at), set_by=hold.set_by)
+    return Step(action=ClusterAction.HOLD_FOR_REPAIR, says="block other deletions", inputs=inputs.stored())
+
+
+def _last_step(situation: Situation, hold_terms: HoldTerms) -> Step:
+    says = "check the cluster"
+    if hold_terms.own_hold and situation.hold:
+        says += f", and release the hold of {situation.hold.set_by} ({situation.hold.reason})"
+    elif hold_terms.own_hold:
+        says += ", and allow deletions again"
+    return Step(
+        action=ClusterAction.FINISH_REPAIR,
+        says=says,
+        effect=Effect.WAIT,
+        inputs=hold_terms.stored(),
+        permissions=_CHECK_PERMISSIONS,
+    )
+
+
+def _stop_note(operation: Operation) -> str:
+    """Say what a repair leaves if it is refused before its deletion; nothing for another operation."""
+    actions_left = {record.step.action for record in operation.left}
+    if not actions_left >= {ClusterAction.DELETE_HSM, ClusterAction.FINISH_REPAIR}:
+        return ""
+    note = "hsmctl has deleted nothing, and the new HSM is billed too"
+    if ClusterAction.CREATE_HSM in actions_left:
+        note = "hsmctl has bought and deleted nothing"
+    if HoldTerms.of(operation.plan.steps[-1].inputs).own_hold:
+        note += "; the hold stays"
+    return note + "; repeating the repair goes on from here"

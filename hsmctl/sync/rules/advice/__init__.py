@@ -1,0 +1,1 @@
+"""The rules that choose the operator's next step."""

@@ -1,0 +1,159 @@
+"""Says what is wrong with one HSM, and what was already done about it. The advice and the repair both ask here."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from functools import cached_property
+
+from hsmctl.aws.cluster import Hsm, HsmState
+from hsmctl.base.text_format import pluralize, printable, short_label
+from hsmctl.cluster.rules.count_gaps import FRESH
+from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.state.rules.observation import NEVER, RECENT
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.advice.situation import Purchase, Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
+
+
+@dataclass(frozen=True)
+class FaultyHsm:
+    """An HSM that is said to have failed, or to lack keys."""
+
+    hsm: Hsm
+    situation: Situation
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether AWS reports it as DEGRADED or unhealthy."""
+        return any(hsm.hsm_id == self.hsm.hsm_id for hsm in self.situation.failed_hsms)
+
+    @cached_property
+    def lacked_keys(self) -> list[OpenProblem]:
+        """The problems of the listed keys that it lacks, or probably lacks."""
+        problems = (problem for problem in self.situation.problems if not problem.vanished_in)
+        return [problem for problem in problems if self.hsm.hsm_id in hsms_that_missed_keys([problem])]
+
+    @property
+    def certainly_lacks_keys(self) -> bool:
+        """Whether a reading, or counts that allow no other answer, show that it lacks a key."""
+        was_read = any(problem.reading and self.hsm.hsm_id in problem.reading.hsms for problem in self.lacked_keys)
+        return was_read or any(finding.certainty is Certainty.CERTAIN for finding in self._findings)
+
+    @property
+    def fault(self) -> str:
+        """What is wrong with it, as words to follow its name."""
+        names = {problem.finding.name for problem in self.lacked_keys}
+        if self.has_failed:
+            return "has failed"
+        if len(names) == 1:
+            return f"lacks the key {printable(short_label(names.pop()))}"
+        if names:
+            return f"lacks {pluralize(len(names), 'key')}"
+        return "was faulty"
+
+    @cached_property
+    def replacements(self) -> list[Hsm]:
+        """The HSMs that hsmctl, AWS or somebody else has added for this fault, and that work or are being created."""
+        situation = self.situation
+        # The cluster may have come to need the HSM of a repair that was given up long ago.
+        purchases = situation.actions.purchases if self._is_spare else self._recent_purchases
+        purposes = {purchase.hsm_id: purchase.replaces for purchase in purchases}
+        replacements = []
+        for other in self._hsms:
+            if other.hsm_id == self.hsm.hsm_id or other in situation.failed_hsms:
+                continue
+            if purposes.get(other.hsm_id):
+                is_replacement = purposes[other.hsm_id] == self.hsm.hsm_id
+            elif other.zone != self.hsm.zone and other.zone in self._faulty_zones:
+                is_replacement = False
+            else:
+                is_replacement = self._has_joined_for_keys(other) or self._has_joined_for_failure(other)
+            if is_replacement:
+                replacements.append(other)
+        return replacements
+
+    @property
+    def was_bought_in_vain(self) -> bool:
+        """Whether an HSM was just bought for this fault and does not serve, or this HSM is such a one."""
+        present_ids = {hsm.hsm_id for hsm in self._hsms}
+        return not self.replacements and any(
+            purchase.replaces in present_ids and self.hsm.hsm_id in (purchase.replaces, purchase.hsm_id)
+            for purchase in self._recent_purchases
+        )
+
+    @property
+    def may_pass_hold(self) -> bool:
+        """Whether the hold is for this fault. One for a key that another HSM lacks also keeps a failed HSM."""
+        return self.situation.is_held_for_open_keys and (bool(self.lacked_keys) or not self.has_failed)
+
+    @cached_property
+    def _hsms(self) -> Sequence[Hsm]:
+        return existing_hsms(self.situation.cluster)
+
+    @cached_property
+    def _is_spare(self) -> bool:
+        return self.situation.has_spare((self.hsm.hsm_id,))
+
+    @property
+    def _recent_purchases(self) -> list[Purchase]:
+        situation = self.situation
+        return [purchase for purchase in situation.actions.purchases if situation.now - purchase.began <= RECENT]
+
+    @cached_property
+    def _findings(self) -> list[SyncFinding]:
+        return [finding for problem in self.lacked_keys if (finding := from_details(problem.finding.details))]
+
+    @cached_property
+    def _faulty_zones(self) -> set[str]:
+        """The AZs in which an HSM waits for a replacement of its own."""
+        situation = self.situation
+        missing_ids = hsms_that_missed_keys(situation.problems)
+        lacking = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in missing_ids]
+        older = [hsm for hsm in lacking if not self._has_joined_for_keys(hsm)]
+        return {hsm.zone for hsm in (*situation.failed_hsms, *older)}
+
+    def _has_joined_for_keys(self, other: Hsm) -> bool:
+        """Return whether it has enlarged the cluster since a key was found missing."""
+        size = sum(not hsm.creation_failed for hsm in self._hsms)
+        return any(
+            0 < len(finding.first_hsms) < size and other.hsm_id not in finding.first_hsms for finding in self._findings
+        )
+
+    def _has_joined_for_failure(self, other: Hsm) -> bool:
+        """Return whether it came after the failure. AWS tells no HSM's age, so the first key count stands for it."""
+        situation = self.situation
+        if not self.has_failed:
+            return False
+        own_times = [sample.at for sample in situation.key_counts.get(self.hsm.hsm_id, ())]
+        other_times = [sample.at for sample in situation.key_counts.get(other.hsm_id, ())]
+        have_counted_together = bool(own_times and other_times) and other_times[0] <= own_times[-1]
+        if have_counted_together and own_times[-1] < min(other_times[-1], situation.now - FRESH):
+            return False
+        present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
+        is_younger = bool(own_times and other_times) and not have_counted_together
+        for purchase in situation.actions.purchases if is_younger else self._recent_purchases:
+            if purchase.hsm_id == other.hsm_id and purchase.despite_failure:
+                return present_ids.issuperset(purchase.beside)
+        if self._has_enlarged_cluster(other, NEVER if is_younger else situation.now - RECENT):
+            return True
+        if other.zone != self.hsm.zone:
+            return False
+        if have_counted_together:  # the failed HSM still reports, so the time of its failure is unknown
+            return self._is_spare and other_times[0] - own_times[0] > FRESH
+        return other.state is HsmState.CREATE_IN_PROGRESS or bool(own_times) or self._is_spare
+
+    def _has_enlarged_cluster(self, other: Hsm, since: datetime) -> bool:
+        """Return whether it alone was added outside hsmctl after a check since then, and can take this HSM's place."""
+        situation = self.situation
+        was_ordered = any(purchase.hsm_id == other.hsm_id for purchase in situation.actions.purchases)
+        if was_ordered or situation.in_sync_at(self.hsm.hsm_id, other.hsm_id) != NEVER:
+            return False
+        older_ids = {hsm.hsm_id for hsm in self._hsms} - {other.hsm_id}
+        if not any(check.at >= since and {*check.scope.hsms} == older_ids for check in situation.observations):
+            return False
+        working_zones = {hsm.zone for hsm in self._hsms if hsm not in situation.failed_hsms}
+        return len(working_zones) >= min(2, len({hsm.zone for hsm in self._hsms if hsm.hsm_id in older_ids}))

@@ -1,0 +1,789 @@
+"""Decides what the operator should do next about a sync finding, a failed HSM or a hold.
+
+`sync check`, `status` and the screens all get their advice here, as a list of `NextStep`s. Some steps are `done` and
+one is `due`; if several are due, the operator chooses. Nothing is stored as done: the steps are derived afresh from the
+`Situation`, which has the cluster, the journal and the stored results of earlier checks (`observations`).
+
+The advice for an HSM that has failed or lacks a key is `hsm replace --repair`. Where that is known to be refused, it is
+the single steps: hold, wait, add an HSM, verify it, release the hold, and remove the old HSM.
+
+A *faulty* HSM lacks a key, and a *failed* HSM is degraded or unhealthy. A *purchase* is an HSM that hsmctl has ordered.
+A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's
+keys, or from a *reading* of each HSM separately. The keys of users that were not listed (`unlisted_owners`) show only
+in the counts.
+
+The advice has three limits. It buys at most one new HSM for each faulty one. It never supplies a reason for losing
+the last copy of a key. Where that leaves no way forward, it ends with AWS Support.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+from hsmctl.aws.cluster import Hsm, HsmState
+from hsmctl.base.command import Blank, Command, OptionValue, change_commands
+from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import ClusterSection
+from hsmctl.base.text_format import pluralize, printable, short_label
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
+from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.host.rules.user import KMS_USER, UserDefect
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
+from hsmctl.state.rules.observation import RECENT, Topic
+from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.situation import Purchase, Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
+    KEY_METRIC,
+    LASTING_GAP,
+    AlternativeStep,
+    EvidenceKind,
+    EvidenceLevel,
+    NextStep,
+    StepAction,
+    SyncFinding,
+    SyncSeverity,
+    format_deadline,
+    some_hsms,
+)
+from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
+from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, owner_names
+from hsmctl.sync.rules.removing.last_counts import noted_counts
+from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts
+
+Steps = tuple[NextStep, ...]
+
+_CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster scale"})
+"""The commands that an interrupted operation on the same cluster would block."""
+_REMOVALS = frozenset({"hsm remove", "hsm replace"})
+_LONGEST_CREATION = timedelta(hours=1)
+"""The time after which an HSM that is still being created is a case for AWS Support."""
+ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
+_KEEP_LOCKED_TITLE = "Keep the user locked"
+_AWS_COPIES_KEYS = "AWS copies keys in the background."
+_REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
+
+
+def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tuple[SyncFinding, ...]:
+    """Return the findings, each with its steps: those that are done, those due now, and later ones.
+
+    To save time after the first `MOST_DETAILED` (100) findings, keys that the same HSMs lack share one list of steps.
+    Such a key has the cause MISSING, or LOST if those HSMs once had it.
+
+    If a removal is due anywhere, a finding that would advise a hold gets the steps of that removal instead, because a
+    new hold would block it.
+    """
+    steps_by_group: dict[object, Steps] = {}
+    advised_findings = []
+    for number, finding in enumerate(findings):
+        group = finding.kind, finding.cause, finding.hsms
+        if number < MOST_DETAILED or finding.cause not in (MISSING, LOST) or group not in steps_by_group:
+            steps_by_group[group] = _steps_for_finding(finding, situation)
+        advised_findings.append(replace(finding, steps=steps_by_group[group]))
+    # Between the release of a hold and the removal that it was released for, no new hold is advised.
+    all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised_findings))
+    if removal_steps := next((steps for steps in all_steps if _REMOVALS.intersection(_due_verbs(steps))), None):
+        advised_findings = [
+            replace(finding, steps=removal_steps) if "sync hold set" in _due_verbs(finding.steps) else finding
+            for finding in advised_findings
+        ]
+    if situation.interrupted:
+        advised_findings = [
+            replace(finding, steps=with_resumption(finding.steps, situation)) for finding in advised_findings
+        ]
+    return tuple(advised_findings)
+
+
+def with_resumption(steps: Steps, situation: Situation) -> Steps:
+    """Return the steps with `operation resume` due first, if an interrupted operation blocks the due step."""
+    blocked_step = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
+    if blocked_step is None or not situation.interrupted:
+        return steps
+    command = Command("operation resume", situation.interrupted[0], cluster=None)
+    resume = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
+    position = steps.index(blocked_step)
+    waiting_steps = [replace(step, due=False) for step in steps]
+    return (*waiting_steps[:position], resume, *waiting_steps[position:])
+
+
+def _due_verbs(steps: Steps) -> list[str]:
+    """Return the command names, such as `hsm remove`, of the steps that are due."""
+    return [step.command.verb for step in steps if step.due and isinstance(step.command, Command)]
+
+
+def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
+    """Return the steps for one finding. A refused password (`listed_by`) is not blamed on an HSM."""
+    hsm = next((hsm for hsm in situation.cluster.hsms if hsm.hsm_id == finding.name), None)
+    if hsm and finding.kind is EvidenceKind.HSM:
+        return failed_hsm_steps(hsm, situation)
+    if hsm and finding.kind is EvidenceKind.CONNECTION:
+        return (moving_hsm_step(hsm, situation),)
+    if finding.cause == COPYING:
+        made_at = finding.made_after or finding.since or situation.now
+        return _mark_due(_check_later_step(made_at + SETTLED, situation, _AWS_COPIES_KEYS))
+    is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
+    if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining_hsms(())) < 2:
+        return changing_cluster_steps(situation)
+    if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
+        return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
+    finding_steps = finding.steps
+    is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
+    if (
+        finding.kind is EvidenceKind.KEY
+        and is_wrong
+        and all(step.action is not StepAction.REPAIR for step in finding_steps)
+    ):
+        if finding.cause in (MISSING, LOST):
+            return _MissingKeyAdvice(finding, situation).steps()
+        return _differing_key_steps(finding, situation)
+    if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
+        return _MissingKeyAdvice(finding, situation).steps()
+    if finding.troubles == (UserDefect.LOCKED,) and finding_steps:
+        finding_steps = (
+            *(step for step in finding_steps if step.title != _KEEP_LOCKED_TITLE),
+            *_keep_locked_steps(finding.name, situation),
+        )
+    if not finding_steps and finding.repair:
+        fix = Fix.from_hint(finding.repair)
+        finding_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
+    return _mark_due(*finding_steps or (_check_later_step(situation.now + SETTLED, situation),))
+
+
+def _keep_locked_steps(user: str, situation: Situation) -> Steps:
+    """Return the alternative to unlocking a user, unless the context or KMS logs in as that user."""
+    if situation.section is None or user.lower() in (KMS_USER, *map(str.lower, situation.checked_users)):
+        return ()
+    command = situation.section.command({"retired_users": user}, add=True)
+    return (NextStep(StepAction.REPAIR, _KEEP_LOCKED_TITLE, "Only if the user is retired.", command),)
+
+
+def _mark_due(*steps: NextStep) -> Steps:
+    """Return the steps with the first open one marked as due.
+
+    If that is a repair, all repairs are due, because only the operator knows which value is right.
+    """
+    first_open = next(step for step in steps if not step.done)
+    is_choice = first_open.action is StepAction.REPAIR
+    return tuple(
+        replace(step, due=step is first_open or (is_choice and step.action is first_open.action)) for step in steps
+    )
+
+
+def _were_keys_checked_since(gap: SyncFinding, situation: Situation) -> bool:
+    """Return whether a check has looked at the keys since a gap in the counts began.
+
+    If so, the listing has not explained the gap, and it is treated as a missing key of an unlisted user.
+    """
+    return any(
+        observation.has_checked_keys and observation.at >= (gap.since or situation.now)
+        for observation in situation.observations
+    )
+
+
+def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
+    """Return the steps for a key that differs and for which no repair is known.
+
+    A finding that names HSMs with other attributes but has no details (`clues`) does not say which attribute differs,
+    so a check with a login comes first.
+    """
+    if finding.severity is SyncSeverity.ATTRIBUTES and finding.hsms and not finding.clues:
+        return _mark_due(_check_step(situation, "Find out which attribute differs", {"--via": "login"}))
+    return _mark_due(
+        _set_hold_step(finding, situation),
+        _support_step(situation, "hsmctl cannot tell which HSM is right."),
+        _check_step(situation, "Check again", {"--deep": finding.cause == FAILED_PROOF}),
+    )
+
+
+class _MissingKeyAdvice:
+    """Derives the steps for a key that an HSM lacks.
+
+    The finding is of one of two kinds. Either a listing has shown the key, or an HSM's key count stays below the others
+    (a *gap*). A missing key of a user whose password hsmctl lacks shows only as a gap, and only counts can then verify
+    the new HSM.
+    """
+
+    def __init__(self, finding: SyncFinding, situation: Situation) -> None:
+        """Work out which HSMs have joined since the problem began, and which were ordered for it.
+
+        `_is_listed` is False for a gap in the counts. `_remaining_hsms` are the ACTIVE, healthy HSMs other than the
+        faulty ones. `_key_problems` are the stored open problems which say that a key of this name is not on every HSM.
+
+        `_original_ids` are the HSMs that the cluster had when the problem was first found (`first_hsms`). A gap in the
+        counts does not store those, so for it they are the present HSMs that were not ordered for it. An HSM that
+        was added for an earlier problem of the same repair is never among them.
+        """
+        self._finding = finding
+        self._situation = situation
+        self._is_listed = finding.kind is EvidenceKind.KEY
+        self._since = finding.since or situation.now
+        self._faulty_ids = finding.hsms
+        self._remaining_hsms = situation.remaining_hsms(self._faulty_ids)
+        self._key_problems = [
+            problem
+            for problem in situation.problems
+            if problem.finding.key and problem.finding.name == finding.name and problem.finding.is_partial
+        ]
+        self._added_ids = situation.added_for_repair(self._faulty_ids)
+        self._purchases = list(filter(self._was_bought_for_problem, situation.actions.purchases))
+        present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
+        self._original_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
+        self._original_ids -= self._added_ids
+        self._joined_ids = present_ids - self._original_ids
+        self._unlisted = situation.unlisted_counts(self._faulty_ids)
+        self._relies_on_counts = situation.lists_all_but_kms and not self._unlisted.doubt
+        self._needs_listing = bool(situation.unlisted_owners) and not self._relies_on_counts
+
+    def steps(self) -> Steps:
+        """Return the steps for the stage that the repair has reached. Every list begins with the hold."""
+        situation = self._situation
+        hold = _set_hold_step(self._finding, situation)
+        wait = self._wait_step()
+        if cluster_steps := changing_cluster_steps(situation):
+            leaving_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS}
+            is_too_late = bool(leaving_ids.intersection(self._faulty_ids))
+            return _mark_due(replace(hold, done=hold.done or is_too_late), *cluster_steps)
+        verify = _read_each_hsm_step(situation, "Check that the new HSM has the key")
+        if not self._is_listed:
+            verify = _check_step(situation, "After 15 minutes, check that the new HSM is not behind")
+        is_new_hsm_faulty = self._joined_ids.intersection(self._faulty_ids)
+        if is_new_hsm_faulty:
+            if self._is_listed and not self._why_reading_is_useless():
+                return _mark_due(hold, wait, verify)
+            why = "The new HSM lacks the key too, and is billed until you remove it."
+            return _mark_due(hold, wait, _support_step(situation, why))
+        if not self._faulty_ids:
+            if self._finding.named_before and self._joined_ids and not self._why_reading_is_useless():
+                return _mark_due(hold, wait, verify)
+            return self._locating_steps(hold, wait)
+        if self._unlisted.surplus:
+            return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
+        if faulty := self._repairable_hsm():
+            repair, *later_steps = _repair_steps(faulty, "AWS does not prescribe this.")
+            return hold, wait, replace(repair, due=True), _optional_support_step(situation), *later_steps
+        add = _add_hsm_step(situation, self._ids_to_replace(), "AWS does not prescribe this.")
+        removal = self._removal_steps()
+        if self._has_replacement():
+            joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
+            done_addition = replace(add, title=addition_title(joined_zones), done=True)
+            if done_addition.title != add.title:  # the HSM was added by another command than the advised one
+                done_addition = replace(done_addition, command="")
+            return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
+        if self._has_bought_enough():
+            return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
+        if situation.copies_at_risk(self._faulty_ids):
+            return self._locating_steps(hold, wait)
+        if self._needs_listing:
+            return self._steps_with_unlisted_owners(hold, wait, add)
+        return _with_choice(
+            hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
+        )
+
+    def _has_bought_enough(self) -> bool:
+        """Return whether an HSM was ordered for each original one that is faulty, failed or gone."""
+        return len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms}))
+
+    def _may_repair(self) -> bool:
+        """Return whether a repair could see enough to delete any HSM of this cluster."""
+        situation = self._situation
+        was_listed = all(
+            problem.finding.subject in problem.found_in.scope.subjects for problem in situation.key_problems
+        )
+        can_list = self._is_listed and was_listed and situation.has_client_hosts and situation.has_stored_password
+        can_count_rest = situation.lists_all_but_kms and not situation.reading_failure
+        return can_list and (can_count_rest or not situation.unlisted_owners) and not _has_other_hold(situation)
+
+    def _repairable_hsm(self) -> FaultyHsm | None:
+        """Return the HSM to repair next; None if what is known forbids it. The repair itself reads each HSM."""
+        situation = self._situation
+        if not self._may_repair():
+            return None
+        if self._why_reading_is_useless() and (situation.copies_at_risk(self._faulty_ids) or not self._unlisted.agree):
+            return None
+        candidates = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
+        faulty = max(
+            (FaultyHsm(hsm, situation) for hsm in candidates), key=lambda hsm: len(hsm.replacements), default=None
+        )
+        if faulty is None or faulty.replacements:
+            return faulty
+        if faulty.was_bought_in_vain or self._has_bought_enough() or self._has_replacement():
+            return None
+        return faulty
+
+    def _ids_to_replace(self) -> Sequence[str]:
+        """Return the faulty HSMs; if only some of them have a replacement, the others."""
+        if not self._joined_ids or self._has_replacement():
+            return self._faulty_ids
+        hsms = self._situation.cluster.hsms
+        joined_zones = {hsm.zone for hsm in hsms if hsm.hsm_id in self._joined_ids}
+        served_ids = {hsm.hsm_id for hsm in hsms if hsm.zone in joined_zones}
+        shortfall = len(self._original_ids) - len(self._remaining_hsms)
+        return sorted(self._faulty_ids, key=lambda hsm_id: hsm_id in served_ids)[:shortfall]
+
+    def _removal_steps(self) -> Steps:
+        release, remove, check = _removal_steps(self._situation, self._faulty_ids)
+        if self._relies_on_counts:
+            remove = _with_key_store_override(remove, self._unlisted)
+        return release, remove, check
+
+    def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
+        """Return the steps while the keys of some crypto users are unknown.
+
+        The faulty HSM may have the only copy of such a key, so its removal would be refused. Listing those keys is
+        therefore offered first, and adding an HSM only with a warning.
+        """
+        situation = self._situation
+        first_choice = _listing_step(situation, self._faulty_ids)
+        cost = _cost_sentence(situation, len(self._ids_to_replace()))
+        says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty_ids)}. {cost}"
+        return _with_choice(hold, wait, first_choice, replace(add, says=says))
+
+    def _locating_steps(self, hold: NextStep, wait: NextStep) -> Steps:
+        """Return the steps while it is not known which HSM can safely be replaced: ask AWS, or read each HSM.
+
+        They buy no HSM, since the removal would be refused.
+        """
+        situation = self._situation
+        obstacle = self._why_reading_is_useless()
+        if obstacle and not self._may_read_again():
+            return _mark_due(hold, wait, _support_step(situation, obstacle))
+        read = _read_each_hsm_step(situation, "Read each HSM")
+        read = replace(read, says="The one that lacks the key can then be replaced.")
+        if self._may_repair():  # the repair sets the hold, and waits
+            return hold, wait, replace(read, due=True), _optional_support_step(situation)
+        return _with_choice(hold, wait, _support_step(situation, obstacle), read)
+
+    def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
+        """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
+
+        Args:
+            earlier_steps: The steps between the hold and the verification.
+        """
+        situation = self._situation
+        counts_settled_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
+        if self._is_on_remaining_hsms(counts_settled_at) and not situation.copies_at_risk(self._faulty_ids):
+            if self._needs_listing:
+                step = _listing_step(situation, self._faulty_ids)
+                if situation.lists_all_but_kms and situation.now < counts_settled_at:
+                    step = _check_later_step(counts_settled_at, situation, "The keys of KMS can then be counted.")
+                return _mark_due(hold, *earlier_steps, replace(verify, done=True), step)
+            return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
+        obstacle = self._why_reading_is_useless()
+        if self._may_read_again():
+            return *_mark_due(hold, *earlier_steps, _support_step(situation, obstacle)), replace(verify, due=hold.done)
+        if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counts_settled_at:
+            verify = _check_later_step(
+                counts_settled_at, situation, "The counts can then show whether the new HSM has the key."
+            )
+        elif obstacle or not self._is_listed:
+            return _mark_due(hold, *earlier_steps, _support_step(situation, obstacle or _REPLACEMENT_DID_NOT_HELP))
+        return _mark_due(hold, *earlier_steps, verify, *(replace(step, done=False) for step in removal))
+
+    def _wait_step(self) -> NextStep:
+        """Return the step that gives AWS 15 minutes to copy the key.
+
+        It is done once a check after that time still found the problem, or once an HSM was added.
+        """
+        copied_at = min(self._since, self._situation.keys_differ_since or self._since) + SETTLED
+        step = _check_later_step(copied_at, self._situation, _AWS_COPIES_KEYS)
+        if self._last_checked_at() >= copied_at or self._joined_ids or self._purchases:
+            return replace(step, action=StepAction.WAIT, title="Wait 15 minutes", done=True)
+        return step
+
+    def _last_checked_at(self) -> datetime:
+        """Return when a check last looked for the key."""
+        if not self._is_listed:
+            return max(observation.at for observation in self._situation.observations if observation.has_checked_keys)
+        return max((problem.found_in.at for problem in self._key_problems), default=self._situation.now)
+
+    def _was_bought_for_problem(self, purchase: Purchase) -> bool:
+        """Return whether an HSM was ordered because of this problem.
+
+        For a stored problem, which has `first_hsms`, that is any other HSM ordered since it began. A gap in the counts
+        is not stored, so two conditions apply instead. The HSM was ordered in the AZ of a faulty HSM (`beside` are the
+        HSMs that were in that AZ). And it was ordered after the gap or the hold began, or the cluster can now do
+        without the faulty HSMs (`has_spare`).
+        """
+        situation = self._situation
+        if purchase.hsm_id in self._added_ids:
+            return True
+        if self._finding.first_hsms:
+            return purchase.began >= self._since and purchase.hsm_id not in self._finding.first_hsms
+        # Counts are read for an hour only, so their gap can be older than it seems.
+        if not {*purchase.beside} & {*self._faulty_ids}:
+            return False
+        began = min(self._since, situation.hold.set_at) if situation.hold else self._since
+        return purchase.began >= began or situation.has_spare(self._faulty_ids)
+
+    def _has_replacement(self) -> bool:
+        """Return whether an HSM has joined, and the cluster is large enough without the faulty HSMs.
+
+        It is large enough if it keeps its original number of HSMs, or if `has_spare` holds: two working HSMs remain,
+        and no AZ has more of them than the AZ of a faulty HSM.
+        """
+        has_old_size = len(self._remaining_hsms) >= len(self._original_ids)
+        return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty_ids))
+
+    def _is_on_remaining_hsms(self, counted_at: datetime) -> bool:
+        """Return whether every HSM that would remain is shown to have the key.
+
+        For a key that is not listed, it is enough that `counted_at` has passed and each of them has key counts. A new
+        HSM that is behind is handled before this, as faulty.
+        """
+        situation = self._situation
+        if not self._is_listed:
+            return situation.now >= counted_at and all(
+                situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining_hsms
+            )
+        return bool(self._key_problems) and all(
+            situation.is_shown_on(problem, [hsm], self._faulty_ids)
+            for problem in self._key_problems
+            for hsm in self._remaining_hsms
+        )
+
+    def _may_read_again(self) -> bool:
+        """Return whether a failed reading is offered again: beside a key store, counts can never replace it."""
+        return self._is_listed and self._situation.lists_all_but_kms and bool(self._situation.reading_failure)
+
+    def _why_reading_is_useless(self) -> str:
+        """Return why reading each HSM again would not help; empty if it may.
+
+        Either the last recent reading failed, or all present HSMs were read since the problem began. In the second case
+        the location of this key is known, so the reason given is another last copy on the faulty HSM.
+        """
+        situation = self._situation
+        if situation.reading_failure:
+            return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
+        if situation.was_read_since(self._since, self._key_problems):
+            return "The HSM that lacks the key may hold the last copy of another key or user."
+        return ""
+
+
+def _with_choice(
+    hold: NextStep, wait: NextStep, first_choice: NextStep, second_choice: NextStep, *later_steps: NextStep
+) -> Steps:
+    """Return a hold, a wait, two alternatives that are both due once those are done, and the later steps."""
+    is_due = hold.done and wait.done
+    return *_mark_due(hold, wait, first_choice), replace(second_choice, due=is_due), *later_steps
+
+
+def changing_cluster_steps(situation: Situation) -> Steps:
+    """Return the open steps for an HSM that is being created or deleted, or has failed; else nothing.
+
+    Until these are done, no other HSM is replaced.
+    """
+    for hsm in situation.cluster.hsms:
+        if not hsm.state.settled:
+            return (moving_hsm_step(hsm, situation),)
+    for hsm in situation.failed_hsms:
+        return tuple(step for step in failed_hsm_steps(hsm, situation) if not step.done)
+    return ()
+
+
+def unconnected_step(host: str, probe: str, situation: Situation) -> NextStep:
+    """Return the step for a client host that has the HSMs' addresses but does not connect to all of them.
+
+    A successful connection does not count as a test of the network, because it was before the fault.
+
+    Args:
+        probe: The `net probe` command for this host.
+    """
+    recent_probes = [
+        past_probe for past_probe in past_probes(situation.observations) if situation.now - past_probe.at <= SETTLED
+    ]
+    reached_ids = {
+        past_probe.hsm_id
+        for past_probe in recent_probes
+        if past_probe.client == host and past_probe.verdict is NetVerdict.REACHABLE and past_probe.why != BY_CONNECTION
+    }
+    if not reached_ids.issuperset(hsm.hsm_id for hsm in situation.cluster.active_hsms):
+        return NextStep(StepAction.REPAIR, "Test the path to each HSM", "", probe, due=True)
+    why = (
+        f"Every path from {host} was open when last tested, so an HSM may have a wrong certificate "
+        "or require one of the client."
+    )
+    return replace(_support_step(situation, why), due=True)
+
+
+def size_steps(situation: Situation, size: IntendedSize, section: ClusterSection) -> Steps:
+    """Return the choice for a cluster with too few HSMs or AZs: to grow, or to state that its size is intended."""
+    growth = growth_step(situation, size)
+    if not (size.hsms or situation.cluster.active_hsms):  # no HSMs are intended already
+        return (growth,)
+    command = section.command(size.lowered_settings(situation.cluster))
+    return growth, AlternativeStep(StepAction.REPLACE, "Or state that this size is intended", "", command, due=True)
+
+
+def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
+    """Return the step that adds an HSM or an AZ towards the intended size. It never removes an HSM."""
+    cluster = situation.cluster
+    options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
+    used_zones = cluster.active_zones
+    if len(cluster.active_hsms) < max(size.hsms, 1):
+        command = Command("hsm add", cluster=cluster.cluster_id, options=options)
+        return NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command, due=True)
+    if len(cluster.subnets) < size.zones:
+        says = (
+            f"The cluster has {pluralize(len(cluster.subnets), 'subnet')} and none can be added, "
+            "so only a restore to a "
+            "new cluster reaches another AZ; see hsmctl help recovery"
+        )
+        return NextStep(StepAction.REPLACE, "", says, due=True)
+    new_zones = tuple(sorted(cluster.subnets.keys() - used_zones))[: size.zones - len(used_zones)]
+    command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": new_zones, **options})
+    return NextStep(StepAction.REPAIR, addition_title(new_zones), "HSMs are billed by the hour.", command, due=True)
+
+
+def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
+    """Return the step for an HSM that is being created or deleted."""
+    order_times = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id == hsm.hsm_id]
+    if hsm.state is HsmState.CREATE_IN_PROGRESS and any(situation.now - at >= _LONGEST_CREATION for at in order_times):
+        says = f"{hsm.hsm_id} was ordered more than an hour ago, and is still being created."
+        return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, due=True)
+    command = Command("hsm wait", cluster=situation.cluster.cluster_id)
+    return NextStep(StepAction.WAIT, f"Wait until AWS has finished with {hsm.hsm_id}", "", command, due=True)
+
+
+def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
+    """Return the steps for an HSM that is degraded or unhealthy.
+
+    If it may have the last copy of a key, they add another and leave it there.
+    """
+    leaving_ids = (hsm.hsm_id,)
+    if moving_hsm := next((other for other in situation.cluster.hsms if not other.state.settled), None):
+        return (moving_hsm_step(moving_hsm, situation),)
+    if hsm.creation_failed:
+        if situation.hold:
+            return _mark_due(
+                _support_step(situation, f"{hsm.hsm_id} could not be created, and the hold keeps it there.")
+            )
+        command = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
+        return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", command))
+    add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
+    remaining_hsms = situation.remaining_hsms(leaving_ids)
+    remaining_ids = {other.hsm_id for other in remaining_hsms}
+    bought_ids = replacement_ids(hsm, situation)
+    has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
+    repair_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.replaces == hsm.hsm_id}
+    is_replaced = has_enough_hsms and bool((bought_ids | repair_ids) & remaining_ids)
+    add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
+    if bought_ids & remaining_ids and not add.done:
+        for other in situation.failed_hsms:
+            if not replacement_ids(other, situation):
+                return failed_hsm_steps(other, situation)
+    if bought_ids and not add.done:
+        return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
+    is_checked = add.done and situation.were_checked(remaining_hsms)
+    check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
+    keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
+    noted_since = max(situation.now - RECENT, situation.in_sync_at(hsm.hsm_id))
+    last_counts = noted_counts(situation.observations, hsm.hsm_id, noted_since)
+    if keys_at_risk or last_counts.is_at_risk or situation.counts_most_keys(leaving_ids):
+        kind = "user" if last_counts.extra_users else "key"
+        why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it."
+        return _mark_due(add, check, _support_step(situation, why))
+    if situation.unlisted_owners and last_counts.needs_listing:
+        return _mark_due(add, check, _listing_step(situation, leaving_ids))
+    if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
+        do_counts_agree = situation.unlisted_counts(leaving_ids).agree
+        if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
+            return _mark_due(add, check, _listing_step(situation, leaving_ids))
+    faulty = FaultyHsm(hsm, situation)
+    repair, release, last_check = _repair_steps(faulty, "")
+    if not faulty.replacements:
+        return _mark_due(repair, *([release] if situation.hold else []), last_check)
+    first_steps = [] if situation.has_client_hosts and situation.has_stored_password else [check]
+    if situation.hold and not faulty.may_pass_hold:
+        first_steps.append(release)
+    return _mark_due(*first_steps, repair, *([release] if faulty.may_pass_hold else []), last_check)
+
+
+def _has_other_hold(situation: Situation) -> bool:
+    return situation.hold is not None and not situation.is_held_for_open_keys
+
+
+def _repair_steps(faulty: FaultyHsm, caveat: str) -> Steps:
+    """Return the repair, and the release and the check that it includes, which scripts look up by their actions."""
+    situation = faulty.situation
+    hsm_id = faulty.hsm.hsm_id
+    title = f"Replace {hsm_id}"
+    says = caveat
+    if faulty.replacements:
+        title = f"Finish replacing {hsm_id}"
+        says = "Its replacement has joined, and both are billed."
+    return (
+        NextStep(StepAction.REPLACE, title, says, situation.repair_command(hsm_id)),
+        replace(_release_step(situation, f"{hsm_id} is replaced"), done=False),
+        _check_step(situation, "Check the repaired cluster"),
+    )
+
+
+def _with_key_store_override(remove: NextStep, counts: UnlistedCounts) -> NextStep:
+    """Return the removal with the override that it needs beside a key store; the operator must give the reason."""
+    says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
+    if counts.is_behind:
+        says = f"The keys of {KMS_USER} can only be counted. Those that it lacks can hide one that only it has."
+    elif counts.smallest > 1:
+        hidden_keys = pluralize(counts.smallest - 1, "key")
+        says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
+    override = {LAST_COPY_WAIVER: Blank("REASON")}
+    command = change_commands(remove.command, lambda old: old.with_changes(options=override))
+    return replace(remove, says=says, command=command)
+
+
+def replacement_ids(failed: Hsm, situation: Situation) -> set[str]:
+    """Return the ids of the HSMs that were ordered to replace this failed HSM."""
+    return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
+
+
+def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
+    """Return whether a purchase of the last day was made during a failure, in the AZ of this failed HSM.
+
+    The failed HSM's own purchase counts too, so that a replacement which fails at once is not replaced again.
+    """
+    is_recent = situation.now - purchase.began <= RECENT
+    if purchase.replaces:
+        return is_recent and failed.hsm_id in (purchase.hsm_id, purchase.replaces)
+    return purchase.despite_failure and is_recent and failed.hsm_id in (purchase.hsm_id, *purchase.beside)
+
+
+def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
+    """Return what to do about a hold: keep it, check the keys first, or release it.
+
+    A hold that was set because keys differed is released only after a later check has passed.
+
+    Args:
+        key_steps: The steps of each open problem with keys.
+    """
+    for steps in key_steps:
+        if "sync hold release" in _due_verbs(steps):
+            return next(step for step in steps if step.due)
+    if key_steps:
+        return NextStep(StepAction.WAIT, "", "Keep the hold until the keys are known to be in order.", due=True)
+    check = situation.last_check
+    has_passed = (
+        check and situation.hold and check.passed and check.has_checked_keys and check.at >= situation.hold.set_at
+    )
+    if situation.actions.is_hold_for_keys and not has_passed:
+        return replace(_check_step(situation, "Check the keys before you release the hold"), due=True)
+    return replace(_release_step(situation, "a check has passed"), due=True)
+
+
+def _set_hold_step(finding: SyncFinding, situation: Situation) -> NextStep:
+    reason = "an HSM has fewer keys"
+    if finding.kind is EvidenceKind.KEY:
+        reason = f"key {printable(short_label(finding.name))} differs between HSMs"
+    command = Command("sync hold set", cluster=situation.cluster.cluster_id, options={"--reason": reason})
+    says = "Sets a hold: hsmctl will not remove HSMs or keys from this cluster."
+    return NextStep(StepAction.HOLD, "Block deletions", says, command, done=situation.hold is not None)
+
+
+def _release_step(situation: Situation, reason: str) -> NextStep:
+    """Return the step that releases the hold. If it was not set for keys, the operator must supply the reason."""
+    hold = situation.hold
+    says = ""
+    if hold and not situation.actions.is_hold_for_keys:
+        says = f"Only if {hold.set_by}, who set it, no longer needs it."
+        reason = Blank("REASON")
+    command = Command("sync hold release", cluster=situation.cluster.cluster_id, options={"--reason": reason})
+    return NextStep(StepAction.RELEASE, "Release the hold", says, command, done=hold is None)
+
+
+def _check_step(situation: Situation, title: str, options: dict[str, OptionValue] | None = None) -> NextStep:
+    command = Command("sync check", cluster=situation.cluster.cluster_id, options=options)
+    return NextStep(StepAction.CHECK, title, "", command)
+
+
+def _check_later_step(moment: datetime, situation: Situation, says: str = "") -> NextStep:
+    """Return the step to check again. Before `moment` it is a wait, with that time rounded up to the minute."""
+    step = replace(_check_step(situation, "Check again"), says=says)
+    if moment <= situation.now:
+        return step
+    return replace(step, action=StepAction.WAIT, title=f"Check again at {format_deadline(moment)}")
+
+
+def _read_each_hsm_step(situation: Situation, title: str) -> NextStep:
+    return replace(_check_step(situation, title, {"--via": "each-hsm"}), action=StepAction.REPLACE)
+
+
+def _support_step(situation: Situation, why: str = "") -> NextStep:
+    if situation.evidence_file:
+        says = f"{why} The evidence is in {printable(situation.evidence_file)}.".strip()
+        return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says)
+    command = Command("sync evidence", cluster=situation.cluster.cluster_id)
+    return NextStep(StepAction.EVIDENCE, "Ask AWS Support", f"{why} {ATTACH_EVIDENCE}".strip(), command)
+
+
+def _optional_support_step(situation: Situation) -> NextStep:
+    """Return the alternative to a repair, which is offered until the evidence is written."""
+    is_written = situation.evidence_note is not None
+    return replace(_support_step(situation), done=is_written, due=not is_written)
+
+
+def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
+    """Return the step that gets the unlisted users' keys listed, before HSMs that missed a key are removed.
+
+    If no stored password could help, the step is AWS Support.
+    """
+    owners = owner_names(situation.unlisted_owners)
+    risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
+    counts = situation.unlisted_counts(faulty)
+    if counts.surplus:
+        extra_keys = pluralize(max(counts.surplus.values()), "more key")
+        risk = f"Do not remove {some_hsms(tuple(counts.surplus))}: it counts {extra_keys} of {owners} than the others"
+    elif counts.doubt and situation.lists_all_but_kms:
+        risk += f": {counts.doubt}"
+    if not situation.password_command:
+        return _support_step(situation, f"{risk}.")
+    return NextStep(
+        StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
+    )
+
+
+def _cost_sentence(situation: Situation, hsm_count: int) -> str:
+    if situation.price_per_hour is None:
+        return "Both are billed until you remove the old."
+    return f"It costs {hsm_count * situation.price_per_hour:.2f} USD more per hour until you remove the old."
+
+
+def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
+    """Return the step that adds an HSM in the AZ of each faulty HSM. `caveat` is a sentence to show with it."""
+    zones = tuple(hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in faulty)
+    names = some_hsms(tuple(faulty))
+    options: dict[str, OptionValue] = {
+        "--zone": zones,
+        "--allow-degraded": f"replacing {names}" if situation.failed_hsms else "",
+        "--update-clients": situation.has_client_hosts,
+    }
+    cost = _cost_sentence(situation, len(zones))
+    command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
+    return NextStep(StepAction.REPLACE, addition_title(zones), f"It replaces {names}. {caveat} {cost}", command)
+
+
+def addition_title(zones: Sequence[str]) -> str:
+    """Return the title of the step that adds an HSM in each of these AZs."""
+    if len(zones) > 1:
+        return f"Add {pluralize(len(zones), 'HSM')}"
+    if zones:
+        return f"Add an HSM in {zones[0]}"
+    return "Add an HSM"
+
+
+def _removal_steps(situation: Situation, faulty: Sequence[str]) -> Steps:
+    """Return the single steps of a removal. Its override also passes a failed listing, so it gets no ready reason."""
+    options: dict[str, OptionValue] = {
+        UNCHECKED_WAIVER: Blank("REASON"),
+        "--update-clients": situation.has_client_hosts,
+    }
+    remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)
+    says = "Keys that only it has, and that no check could list, are lost with it."
+    return (
+        _release_step(situation, f"{some_hsms(faulty)} is replaced"),
+        NextStep(StepAction.REPLACE, f"Remove {some_hsms(faulty)}", says, remove),
+        _check_step(situation, "Check the repaired cluster"),
+    )

@@ -1,0 +1,361 @@
+"""Gathers what the advice for an operator depends on, besides the problem itself.
+
+`next_steps.py` and `repair_checklist.py` get a `Situation` and ask it questions, such as whether a replacement was
+ordered already or an HSM may have the last copy of a key. It combines the cluster as AWS describes it, its hold, its
+observations and the journal.
+
+A *reading* is a check that read each HSM separately. "Recent" means within the last 24 hours.
+
+`leaving` holds the ids of HSMs that the advice would remove. The *removal guard* is the set of checks that refuse to
+delete an HSM with the last copy of a key or user. Its rules are reused here, so that advice and guard agree.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from decimal import Decimal
+from functools import cached_property
+from typing import Any
+
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import Command
+from hsmctl.base.evidence import Ok
+from hsmctl.base.settings.hints import ClusterSection
+from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
+from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.shared_inputs import StepHsm
+from hsmctl.change.storage import Hold
+from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import hsm_deletions
+from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.rules.checking.required_keys import last_in_sync
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
+from hsmctl.sync.rules.removing.last_copy import is_at_risk, uneven_copies
+from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
+
+HOLD_SET = "hold-set"
+"""The kind of a hold's record in the journal."""
+EVIDENCE_SAVED = "evidence_saved"
+"""The detail of an observation that has the path of a file for AWS Support."""
+READING_FAILED = "reading_failed"
+"""The detail of an observation that says why the HSMs could not be read one by one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Purchase:
+    """An HSM that hsmctl has ordered."""
+
+    hsm_id: str
+    began: datetime
+    """When the operation that created the HSM started."""
+    ended: datetime
+    """When that operation was last updated."""
+    beside: tuple[str, ...] = ()
+    """The ids of the HSMs that were in the same AZ when it was ordered."""
+    despite_failure: bool = False
+    """Whether a precondition was waived for the order, as when an HSM was degraded or unhealthy."""
+    replaces: str = ""
+    """The faulty HSM for which `hsm replace --repair` ordered it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EarlierActions:
+    """What the journal says was done to a cluster."""
+
+    purchases: tuple[Purchase, ...] = ()
+    is_hold_for_keys: bool = False
+    """Whether the last hold was set while keys were known to differ."""
+    held_at: datetime | None = None
+    """When the last hold was set, even if it has been released since."""
+
+
+def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
+    """Return what was done, by cluster id, according to the journal's records and the operations in them."""
+    holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
+    purchases: dict[str, list[Purchase]] = {}
+    for operation in operations:
+        for record in operation.steps:
+            if record.step.action == ClusterAction.CREATE_HSM and record.changed and operation.started_at:
+                purchase = Purchase(
+                    hsm_id=record.found.get(StepHsm.of(record.step.inputs).name, ""),
+                    began=operation.started_at,
+                    ended=operation.updated_at or operation.started_at,
+                    beside=tuple(record.before.get("known_hsms", "").split()),
+                    despite_failure=any(check.waived for check in record.step.preconditions),
+                    replaces=_repaired_hsm_id(operation),
+                )
+                purchases.setdefault(operation.target, []).append(purchase)
+    return {
+        cluster_id: EarlierActions(
+            purchases=tuple(purchases.get(cluster_id, ())),
+            is_hold_for_keys=bool(holds.get(cluster_id, {}).get("for_keys")),
+            held_at=_time_of(holds.get(cluster_id, {})),
+        )
+        for cluster_id in {*holds, *purchases}
+    }
+
+
+def _repaired_hsm_id(operation: Operation) -> str:
+    if operation.plan.steps[-1].action == ClusterAction.FINISH_REPAIR:
+        return hsm_deletions(operation.plan.steps)[0].hsm
+    return ""
+
+
+def _time_of(record: Mapping[str, Any]) -> datetime | None:
+    if "at" in record:
+        return datetime.fromisoformat(str(record["at"]))
+    return None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Situation:
+    """The present state of one cluster, and what was checked and done there before."""
+
+    cluster: Cluster
+    now: datetime
+    hold: Hold | None = None
+    observations: Sequence[Observation] = ()
+    actions: EarlierActions = field(default_factory=EarlierActions)
+    unhealthy: Collection[str] = ()
+    """The ids of the HSMs that CloudWatch reports as unhealthy."""
+    key_counts: Samples = field(default_factory=dict)
+    """CloudWatch's recent key counts, by HSM id."""
+    has_client_hosts: bool = False
+    has_stored_password: bool = True
+    """Whether keys can be listed without a prompt, as a repair must."""
+    price_per_hour: Decimal | None = None
+    """The price of one HSM in USD, if the settings give it."""
+    interrupted: Sequence[str] = ()
+    """The ids of the cluster's open operations that no process is running."""
+    password_command: str = ""
+    """The command that lets checks list the keys of the `unlisted_owners`; empty if there is none."""
+    checked_users: Collection[str] = ()
+    """The crypto users as whom the context logs in."""
+    section: ClusterSection | None = None
+    """The cluster's section of the settings, which suggested commands change; None if unknown."""
+
+    @cached_property
+    def problems(self) -> tuple[OpenProblem, ...]:
+        """The stored problems that no later observation has closed."""
+        return open_problems(self.observations, self.cluster, self.now)
+
+    @cached_property
+    def key_problems(self) -> list[OpenProblem]:
+        """The open problems of keys, without those that are just being copied."""
+        about_keys = (problem for problem in self.problems if problem.finding.subject.topic is Topic.KEYS)
+        return [problem for problem in about_keys if not problem.finding.is_new]
+
+    @cached_property
+    def keys_differ_since(self) -> datetime | None:
+        """When the oldest problem began of a key that still exists."""
+        findings = (from_details(problem.finding.details) for problem in self.key_problems if not problem.vanished_in)
+        return min((finding.since for finding in findings if finding and finding.since), default=None)
+
+    @property
+    def is_held_for_open_keys(self) -> bool:
+        """Whether the hold was set because of a key whose problem is still open."""
+        if self.hold is None or self.keys_differ_since is None:
+            return False
+        return self.actions.is_hold_for_keys and self.keys_differ_since <= self.hold.set_at
+
+    @cached_property
+    def evidence_note(self) -> Observation | None:
+        """The note of a file for AWS Support, if one was written during this incident.
+
+        Late counts can date a problem back into the incident before it, so a passed check also outdates the file.
+        """
+        for note in filter(self._is_recent, reversed(self.observations)):
+            if EVIDENCE_SAVED in note.details and note.at >= (self.keys_differ_since or note.at):
+                return note if note.at >= self.in_sync_at(*note.scope.hsms) else None
+        return None
+
+    @property
+    def evidence_file(self) -> str:
+        """That file, if it describes the present HSMs."""
+        note = self.evidence_note
+        if note and {*note.scope.hsms} == {hsm.hsm_id for hsm in self.cluster.hsms}:
+            return str(note.details[EVIDENCE_SAVED])
+        return ""
+
+    def repair_command(self, hsm_id: str) -> Command:
+        """Return the command that replaces a faulty HSM."""
+        options = {"--repair": True, "--update-clients": self.has_client_hosts}
+        return Command("hsm replace", hsm_id, cluster=self.cluster.cluster_id, options=options)
+
+    @property
+    def unlisted_owners(self) -> tuple[str, ...]:
+        """Return the crypto users whose keys the last check did not list."""
+        return last_unlisted_owners(self.observations, self.now) or ()
+
+    @property
+    def lists_all_but_kms(self) -> bool:
+        """Whether only the keys of KMS were not listed, which no stored password can change."""
+        return self.unlisted_owners == (KMS_USER,)
+
+    @cached_property
+    def failed_hsms(self) -> list[Hsm]:
+        """The degraded and unhealthy HSMs."""
+        return [hsm for hsm in self.cluster.hsms if hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.unhealthy]
+
+    @property
+    def last_check(self) -> Observation | None:
+        """Return the newest sync check, if it is recent."""
+        return next(
+            (
+                observation
+                for observation in reversed(self.observations)
+                if observation.verdict and self._is_recent(observation)
+            ),
+            None,
+        )
+
+    @property
+    def reading_failure(self) -> str:
+        """Return why the last recent attempt to read each HSM failed; empty if it did not."""
+        for observation in filter(self._is_recent, reversed(self.observations)):
+            if observation.scope.method is Method.READING or READING_FAILED in observation.details:
+                return str(observation.details.get(READING_FAILED, ""))
+        return ""
+
+    def was_read_since(self, moment: datetime, problems: Sequence[OpenProblem]) -> bool:
+        """Return whether a recent check read each ACTIVE HSM separately, after these problems arose.
+
+        Args:
+            moment: The earliest time at which the problems can have arisen. CloudWatch's counts give it only to the
+                minute, so a reading just after it may still be older than a problem. `_predates` rules such readings
+                out.
+        """
+        hsm_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
+        readings = (
+            observation
+            for observation in self.observations
+            if observation.scope.method is Method.READING and observation.at >= moment
+        )
+        later_readings = (
+            observation for observation in readings if not any(_predates(observation, problem) for problem in problems)
+        )
+        return any(
+            self._is_recent(observation) and hsm_ids <= {*observation.scope.hsms} for observation in later_readings
+        )
+
+    def were_checked(self, hsms: Sequence[Hsm]) -> bool:
+        """Return whether a recent sync check has covered all of these HSMs."""
+        return bool(self._checks_of(hsms))
+
+    def were_keys_checked(self, hsms: Sequence[Hsm]) -> bool:
+        """Return whether such a check has also listed keys, if the context can do that at all."""
+        can_list = self.has_client_hosts and any(self.checked_users)
+        return any(check.has_checked_keys or not can_list for check in self._checks_of(hsms))
+
+    def in_sync_at(self, *hsm_ids: str) -> datetime:
+        """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
+        return last_in_sync(self.observations, hsm_ids)
+
+    def _checks_of(self, hsms: Sequence[Hsm]) -> list[Observation]:
+        hsm_ids = {hsm.hsm_id for hsm in hsms}
+        recent = filter(self._is_recent, self.observations)
+        return [check for check in recent if check.verdict and hsm_ids <= {*check.scope.hsms}]
+
+    def remaining_hsms(self, leaving: Collection[str]) -> list[Hsm]:
+        """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""
+        return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
+
+    def added_for_repair(self, faulty: Collection[str]) -> set[str]:
+        """Return the HSMs that a repair under way has added, if it replaces or has added one of the `faulty` ones.
+
+        One new HSM serves every key that the old one lacks, also those found later. Both the open problems and the
+        orders during the hold show it, because either may be missing. One that fills a gone HSM's place is left out.
+        """
+        present_ids = {hsm.hsm_id for hsm in self.cluster.hsms}
+        added_ids: set[str] = set()
+        for lacking_ids, first_ids in self._key_repairs:
+            joined_ids = present_ids.difference(first_ids)
+            if present_ids.issuperset(first_ids) and {*lacking_ids, *joined_ids}.intersection(faulty):
+                added_ids |= joined_ids
+        if self.hold and self.actions.is_hold_for_keys:
+            for purchase in self.actions.purchases:
+                is_extra = purchase.began >= self.hold.set_at and present_ids.issuperset(purchase.beside)
+                if is_extra and {purchase.hsm_id, *purchase.beside}.intersection(faulty):
+                    added_ids.add(purchase.hsm_id)
+        return added_ids
+
+    @cached_property
+    def _key_repairs(self) -> set[tuple[tuple[str, ...], tuple[str, ...]]]:
+        """For the missing keys: the HSMs that lack one, and those that the cluster had when that was found."""
+        findings = (
+            from_details(problem.finding.details)
+            for problem in self.problems
+            if problem.finding.key and problem.finding.is_partial and not problem.vanished_in
+        )
+        return {
+            (finding.hsms or finding.named_before, finding.first_hsms)
+            for finding in findings
+            if finding and finding.first_hsms
+        }
+
+    def has_spare(self, leaving: Collection[str]) -> bool:
+        """Return whether the `leaving` HSMs need no replacement.
+
+        Two working HSMs must remain, and no AZ may be left with more HSMs than the AZ of a leaving one. For example, of
+        two HSMs in AZ a and one in AZ b, one in a can be spared.
+        """
+        counts = Counter(hsm.zone for hsm in self.remaining_hsms(leaving))
+        zones = [hsm.zone for hsm in self.cluster.hsms if hsm.hsm_id in leaving]
+        return counts.total() >= 2 and all(counts[zone] == max(counts.values()) for zone in zones)
+
+    def is_shown_on(self, problem: OpenProblem, hsms: Sequence[Hsm], leaving: Collection[str]) -> bool:
+        """Return whether the key or user of a problem would survive on one of `hsms` if `leaving` were removed.
+
+        The removal guard decides that: a recent check must show it on a healthy HSM that remains.
+        """
+        return not is_at_risk(problem, leaving, self._evidence(hsms), self.now)
+
+    def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
+        """Return the problems of keys and users whose last copy may be on a `leaving` HSM.
+
+        New keys are left out, because the removal itself waits for them to be copied.
+        """
+        remaining = self.remaining_hsms(leaving)
+        unevenly_copied = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
+        overdue = (problem for problem in unevenly_copied if not problem.finding.is_new)
+        return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]
+
+    def counts_most_keys(self, leaving: Collection[str]) -> bool:
+        """Return whether a `leaving` HSM last counted more keys than all others, and so may have a last copy."""
+        removal = Removal(hsm_ids=frozenset(leaving), keep={})
+        # The guard names this waiver only when it refuses because of a possible last copy.
+        return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
+
+    def unlisted_counts(self, leaving: Collection[str]) -> UnlistedCounts:
+        """Compare the numbers of unlisted keys on the `leaving` HSMs and the others, as the removal guard does."""
+        if not self.unlisted_owners:
+            return UnlistedCounts()
+        remaining_ids = [hsm.hsm_id for hsm in self.remaining_hsms(leaving)]
+        return compare_unlisted(self.problems, self.key_counts, leaving, remaining_ids, self.now)
+
+    def _evidence(self, hsms: Sequence[Hsm]) -> ClusterEvidence:
+        """Return minimal evidence in which only these HSMs are ACTIVE, for the rules of the removal guard."""
+        hsm_ids = tuple(hsm.hsm_id for hsm in hsms)
+        return ClusterEvidence(cluster_id=self.cluster.cluster_id, active=hsm_ids, hsms=self.cluster.hsms)
+
+    def _is_recent(self, observation: Observation) -> bool:
+        return self.now - observation.at <= RECENT
+
+
+def _predates(reading: Observation, problem: OpenProblem) -> bool:
+    """Return whether a reading is older than a problem: it covered the subject, but has no trace of the problem.
+
+    A later reading would have the problem's id in its `findings`, or in its `sightings`, which say what became of
+    problems that were reported earlier.
+    """
+    known_ids = {*reading.sightings, *(finding.problem_id for finding in reading.findings)}
+    return problem.finding.subject in reading.scope.subjects and problem.finding.problem_id not in known_ids

@@ -1,0 +1,262 @@
+"""Connects the findings of a sync check with the problems that earlier checks have stored.
+
+`from_details` rebuilds the `SyncFinding` from the stored JSON. `current_finding` words an open problem as it stands
+now, for `status`. `merge_with_earlier_checks` gives a fresh finding the age and the HSMs that were known before.
+
+A check usually infers the HSMs from the audit logs and the *counts*, CloudWatch's numbers of keys and users on each
+HSM. A check that reads each HSM separately is more reliable; the last finding of such a check is kept as the problem's
+`reading`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.command import Command
+from hsmctl.base.text_format import list_names, short_label
+from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    GONE,
+    Certainty,
+    Clue,
+    ClueSource,
+    EvidenceKind,
+    EvidenceLevel,
+    NextStep,
+    StepAction,
+    SyncFinding,
+    SyncSeverity,
+    format_minute,
+    some_hsms,
+)
+from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
+from hsmctl.sync.rules.evidence.observed import is_cluster_problem
+from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART
+from hsmctl.sync.rules.evidence.stored_findings import from_details
+
+
+def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Backup] = ()) -> SyncFinding | None:
+    """Return an open problem as a finding, worded for the present; None if only its sentence was stored.
+
+    A problem that was not confirmed for a day, or names an HSM that has left the cluster, may be over. It therefore
+    counts as unchecked, and names no HSM.
+
+    Args:
+        backups: The cluster's backups, to name those that may still have a lost key or user.
+    """
+    if problem.vanished_in:
+        return _vanished_finding(problem, problem.vanished_in.at, cluster.cluster_id, backups)
+    finding = from_details(problem.finding.details)
+    if finding is None:
+        return None
+    if problem.standing is ProblemStanding.CURRENT:
+        return _prefer_read_hsms(finding, problem, cluster)
+    found_at = format_minute(problem.found_in.at)
+    headline = f"{finding.sentence} (not checked since {found_at})"
+    if problem.standing is ProblemStanding.HSM_GONE:
+        kind_and_name = f"{finding.kind.capitalize()} {short_label(finding.name)}"
+        headline = f"{kind_and_name} differed between HSMs at {found_at}, and was not checked since an HSM was removed"
+    steps = (_check_step(cluster.cluster_id, finding.listed_by),)
+    return replace(
+        finding,
+        severity=SyncSeverity.UNSEEN,
+        headline=headline,
+        hsms=(),
+        candidates=(),
+        certainty=Certainty.UNKNOWN,
+        repair="",
+        steps=steps,
+    )
+
+
+def merge_with_earlier_checks(
+    findings: Sequence[SyncFinding], problems: Sequence[OpenProblem], cluster: Cluster, now: datetime
+) -> tuple[SyncFinding, ...]:
+    """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
+
+    A problem without references, such as a user's, is indexed under "" and matches by kind and name alone. A problem
+    whose key or user has vanished is never continued.
+
+    A finding that continues no problem gets the cluster's present HSMs as `first_hsms`, by which repairs recognize the
+    HSMs that join later. A finding that is not stored as a problem of the cluster (`is_cluster_problem`), such as a
+    failure of the check itself, is returned unchanged.
+    """
+    earlier_by_identity = {}
+    for problem in problems:
+        if not problem.vanished_in and (stored_finding := from_details(problem.finding.details)):
+            for reference in stored_finding.references or ("",):
+                earlier_by_identity[stored_finding.kind, stored_finding.name, reference] = stored_finding, problem
+    merged_findings = []
+    for finding in findings:
+        identities = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
+        earlier_match = next(
+            (earlier_by_identity[identity] for identity in identities if identity in earlier_by_identity), None
+        )
+        if not is_cluster_problem(finding):
+            merged_findings.append(finding)
+        elif earlier_match:
+            merged_findings.append(_merge_with_earlier(finding, *earlier_match, cluster, now))
+        else:
+            merged_findings.append(replace(finding, since=finding.since or now, first_hsms=_hsm_ids(cluster)))
+    return tuple(merged_findings)
+
+
+def _merge_with_earlier(
+    finding: SyncFinding, earlier: SyncFinding, problem: OpenProblem, cluster: Cluster, now: datetime
+) -> SyncFinding:
+    """Merge a fresh finding with the `earlier` one, which is the stored finding of `problem`.
+
+    A command that only lists users reads no counts or logs, so its finding has just one clue and names no HSM. If the
+    user's defects (`troubles`, such as locked) are unchanged, the better informed earlier finding is kept instead,
+    unless an HSM that it names has left the cluster.
+
+    The start (`since`) is the older of the two. The exception is a key that was created after the earlier start
+    (`made_after` is the earliest time at which it can have been created): the earlier finding was about another key.
+    """
+    same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
+    only_listed = len(finding.clues) <= 1
+    if same_user_troubles and only_listed and problem.standing is not ProblemStanding.HSM_GONE:
+        finding = replace(earlier, effect=finding.effect)
+    since = finding.since or now
+    is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
+    if earlier.since and not is_of_older_key:
+        since = min(since, earlier.since)
+    finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
+    is_same_fault = finding.hsms == earlier.hsms and {finding.cause, earlier.cause} <= {MISSING, LOST}
+    was_certain = earlier.certainty is Certainty.CERTAIN and problem.standing is ProblemStanding.CURRENT
+    if is_same_fault and was_certain and finding.certainty is Certainty.PROBABLE and not problem.reading:
+        finding = replace(finding, says=earlier.says, headline=earlier.headline, certainty=earlier.certainty)
+    if not finding.hsms:
+        finding = _with_earlier_suspects(finding, earlier.hsms or earlier.named_before, cluster)
+    return _prefer_read_hsms(finding, problem, cluster)
+
+
+def _with_earlier_suspects(finding: SyncFinding, named_ids: tuple[str, ...], cluster: Cluster) -> SyncFinding:
+    """Mention the HSMs that an earlier check named, in a finding that names none itself.
+
+    That happens, for example, while a new HSM has no counts yet. `named_ids` are saved in `named_before`, so that the
+    next check still has them.
+    """
+    finding = replace(finding, named_before=named_ids)
+    suspects = [hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in named_ids and hsm_id not in finding.holders]
+    if not suspects:
+        return finding
+    suspicion = f"an earlier check pointed to {some_hsms(suspects)}"
+    says = finding.says.replace(NO_SUSPECT, suspicion)
+    return replace(finding, says=says, headline=finding.headline.replace(NO_SUSPECT, suspicion))
+
+
+def _hsm_ids(cluster: Cluster) -> tuple[str, ...]:
+    return tuple(hsm.hsm_id for hsm in cluster.hsms)
+
+
+def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Cluster) -> SyncFinding:
+    """Return the finding with the HSMs that a reading of each HSM showed, instead of the inferred ones.
+
+    The finding keeps its first clue, which is what cloudhsm-cli listed; the reading replaces those of counts and logs.
+
+    A key that some HSMs lack has one of three causes: HALF_DELETED if the audit logs show its deletion, LOST if those
+    HSMs had it before, and otherwise MISSING. A reading sees only that the key is absent, and always says MISSING. So
+    it also matches a LOST finding, but never replaces a HALF_DELETED one.
+    """
+    if problem.reading is None or problem.read_in is None or finding.cause == HALF_DELETED:
+        return finding
+    reading = from_details(problem.reading.details)
+    if reading is None or reading.cause != finding.cause.replace(LOST, MISSING):
+        return finding
+    if {*reading.hsms} == {*finding.hsms} and finding.certainty in (Certainty.CERTAIN, reading.certainty):
+        return finding
+    present_ids = tuple(hsm_id for hsm_id in reading.hsms if hsm_id in _hsm_ids(cluster))
+    if not present_ids:
+        return finding
+    if present_ids != reading.hsms:  # one of several faulty HSMs has been replaced
+        if reading.cause != MISSING or not {*finding.hsms} <= {*present_ids}:
+            return finding
+        reading = replace(reading, hsms=present_ids, says=f"is missing on {some_hsms(present_ids)}")
+    says = f"{reading.says} (read at {format_minute(problem.read_in.at)})"
+    return replace(
+        finding,
+        says=says,
+        headline=f"Key {short_label(finding.name)} {says}",
+        hsms=reading.hsms,
+        candidates=(),
+        certainty=reading.certainty,
+        clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", ClueSource.CLI)),
+    )
+
+
+def _vanished_finding(
+    problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]
+) -> SyncFinding:
+    """Return the finding for a key or user that had a problem and is now on no HSM.
+
+    While the audit logs may be late or unreadable (the standing VANISHED), it is not yet called lost.
+
+    Args:
+        missed_at: When a check first did not list it.
+    """
+    stored_finding = problem.finding
+    finding = from_details(stored_finding.details) or SyncFinding(
+        EvidenceKind.KEY,
+        stored_finding.name,
+        "",
+        SyncSeverity.DRIFT,
+        EvidenceLevel.LOGIN,
+        listed_by=stored_finding.subject.name,
+    )
+    name = stored_finding.name
+    if stored_finding.key and stored_finding.key.reference and (name.startswith("-") or not name.isprintable()):
+        name = stored_finding.key.reference
+    dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
+    advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
+    steps = [
+        NextStep(StepAction.REPAIR, "Find a backup that has it", advice, Command("backup list", cluster=cluster_id)),
+        NextStep(StepAction.RELEASE, "Dismiss the problem", "Only if it is no longer needed.", dismiss),
+    ]
+    severity = SyncSeverity.DRIFT
+    says = "is lost: no HSM has it, and none logged its deletion"
+    if problem.standing is ProblemStanding.VANISHED:
+        severity = SyncSeverity.UNSEEN
+        says = "is no longer on any HSM and may be lost: its deletion is not confirmed"
+        says += "; the audit logs may be late or unreadable"
+        steps.insert(0, _check_step(cluster_id, finding.listed_by))
+    if backup_ids := _backups_between(backups, finding.made_after, missed_at):
+        says += f" (backups that may have it: {list_names(backup_ids)})"
+    listing_sentence = f"It was listed at {format_minute(problem.found_in.at)}, and not at {format_minute(missed_at)}."
+    return SyncFinding(
+        finding.kind,
+        finding.name,
+        says,
+        severity,
+        finding.source,
+        headline=f"{finding.kind.capitalize()} {short_label(finding.name)} {says}",
+        cause=GONE,
+        since=missed_at,
+        effect="Applications that need it fail. It can be restored only while a backup has it.",
+        references=finding.references,
+        facts=finding.facts,
+        clues=(Clue("It is no longer listed", listing_sentence, ClueSource.CLI),),
+        steps=tuple(steps),
+        listed_by=finding.listed_by,
+    )
+
+
+def _backups_between(backups: Sequence[Backup], made_after: datetime | None, missed_at: datetime) -> list[str]:
+    """Return the ids of the backups from the time in which the key or user can have existed, newest first."""
+    dated_ids = [
+        (backup.created, backup.backup_id)
+        for backup in backups
+        if backup.state in (BackupState.READY, BackupState.CREATE_IN_PROGRESS)
+        and backup.created
+        and (made_after or backup.created) <= backup.created <= missed_at + CLOCKS_APART
+    ]
+    return [backup_id for _, backup_id in sorted(dated_ids, reverse=True)]
+
+
+def _check_step(cluster_id: str, user: str) -> NextStep:
+    says = f"The check must log in as {user}." if user else ""
+    return NextStep(StepAction.CHECK, "Check again", says, Command("sync check", cluster=cluster_id))

@@ -1,0 +1,1 @@
+"""The rules that decide whether an HSM may hold the last copy of a key or user."""

@@ -1,0 +1,529 @@
+"""Which step is due for a missing key, a failed HSM and a hold."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.command_run import hsmctl
+from support.state.remembered import found, memory_of, said
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.metrics import Sample
+from hsmctl.base.evidence import Ok
+from hsmctl.base.settings.hints import config_set
+from hsmctl.change.storage import Hold
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import UserDefect
+from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, Sighting, Subject, Topic, keys_of
+from hsmctl.state.rules.open_problems import open_problems
+from hsmctl.status.rules.causes import adjust_for_repairs
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.status import cluster_status
+from hsmctl.sync.rules.advice.next_steps import failed_hsm_steps, with_next_steps
+from hsmctl.sync.rules.advice.situation import EVIDENCE_SAVED, READING_FAILED, EarlierActions, Purchase, Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    LASTING_GAP,
+    EvidenceKind,
+    EvidenceLevel,
+    SyncFinding,
+    SyncSeverity,
+)
+from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
+from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
+from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
+
+MINUTE = timedelta(minutes=1)
+GOOD, FAULTY, _ = three_hsms().hsms
+NEW = replace(FAULTY, hsm_id="hsm-nnnnnnnnnnn")
+FAILED = replace(FAULTY, state=HsmState.DEGRADED)
+BOUGHT = Purchase(
+    hsm_id=NEW.hsm_id, began=NOW - 30 * MINUTE, ended=NOW - 20 * MINUTE, beside=(FAULTY.hsm_id,), despite_failure=True
+)
+HOLD = Hold(cluster_id=CLUSTER, reason="a key", set_at=NOW - 50 * MINUTE, set_by="ops")
+UNREADABLE = Observation(at=NOW, position=NOW, scope=Scope(), details={READING_FAILED: "no python3"})
+CHECKED = Observation(
+    at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=ListedKeyCount(1, 0)
+)
+STORE_PASSWORD = config_set({"passwords.bob": "secretsmanager:bob"})
+LISTED = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
+
+
+def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=False):
+    finding = SyncFinding(
+        EvidenceKind.KEY,
+        name,
+        "is missing",
+        SyncSeverity.DRIFT,
+        EvidenceLevel.LOGIN,
+        cause="missing",
+        references=(name,),
+        hsms=tuple(hsm.hsm_id for hsm in lacking),
+        holders=tuple(hsm.hsm_id for hsm in holders),
+        since=NOW - minutes * MINUTE,
+        first_hsms=(GOOD.hsm_id, FAULTY.hsm_id),
+    )
+    look = found(finding)
+    if read:
+        return replace(look, scope=replace(look.scope, method=Method.READING, hsms=finding.hsms + finding.holders))
+    return look
+
+
+def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, **other_facts):
+    facts = Facts(
+        cluster=replace(three_hsms(), hsms=hsms),
+        at=NOW,
+        memory=memory_of(*looks),
+        hold=Ok(hold),
+        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys, held_at=held_at),
+        **other_facts,
+    )
+    return cluster_status(facts).problems
+
+
+def due(*looks, **situation):
+    """The commands that `status` advises, without their ids and options."""
+    problems = judged(*looks, **situation)
+    assert all(problem.next_step for problem in problems)
+    commands = [step.command for problem in problems for step in problem.remedy.steps if step.due and step.command]
+    return {command.options.get("--via") or command.verb for command in commands}
+
+
+def test_a_missing_key_from_the_alarm_to_the_release():
+    three = (GOOD, FAULTY, NEW)
+    shown = missing(holders=(GOOD, NEW), read=True)
+    assert due(missing(), hold=None) == {"sync hold set"}
+    assert due(missing(minutes=14)) == {"sync check"}
+    assert due(missing(minutes=15)) == {"sync evidence", "hsm add"}
+    assert due(missing(), hsms=(GOOD, FAULTY, replace(NEW, state=HsmState.CREATE_IN_PROGRESS))) == {"hsm wait"}
+    assert due(missing(), hsms=three) == {"each-hsm"}
+    assert due(shown, hsms=three) == {"sync hold release"}
+    assert due(shown, hsms=three, hold=None) == {"hsm remove"}
+    assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
+    assert due(hsms=(GOOD, NEW)) == {"sync check"}
+    assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
+
+
+@pytest.mark.parametrize(("differs_for", "passed_ago", "is_advised"), [(60, 70, False), (20, 70, True), (60, 20, True)])
+def test_evidence_is_advised_once_in_each_incident(differs_for, passed_ago, is_advised):
+    scope = Scope(hsms=(GOOD.hsm_id, FAULTY.hsm_id))
+    written = Observation(at=NOW - 30 * MINUTE, scope=scope, details={EVIDENCE_SAVED: "case.json"})
+    passed = replace(CHECKED, at=NOW - passed_ago * MINUTE, scope=replace(scope, subjects=(Subject(Topic.USERS),)))
+    assert ("sync evidence" in due(passed, written, missing(minutes=differs_for))) == is_advised
+
+
+@pytest.mark.parametrize(
+    ("hsms", "named_before", "looks", "titles"),
+    [
+        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (), ["Check that the new HSM has the key"]),
+        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (UNREADABLE,), ["Ask AWS Support"]),
+        ((GOOD, FAULTY, NEW), (), (), ["Ask AWS Support", "Read each HSM"]),
+        ((GOOD, FAULTY), (FAULTY.hsm_id,), (), ["Ask AWS Support", "Read each HSM"]),
+    ],
+)
+def test_without_a_suspect_only_the_replacement_of_an_earlier_one_is_verified(hsms, named_before, looks, titles):
+    cluster = replace(three_hsms(), hsms=hsms)
+    situation = Situation(cluster=cluster, now=NOW, hold=HOLD, observations=(missing(()), *looks))
+    finding = current_finding(situation.problems[0], situation.cluster)
+    (advised,) = with_next_steps([replace(finding, named_before=named_before)], situation)
+    assert [step.title for step in advised.steps if step.due] == titles
+
+
+@pytest.mark.parametrize(("password_command", "step"), [("", "sync evidence"), (STORE_PASSWORD, "config set")])
+def test_beside_an_unlisted_user_no_removal_is_advised(password_command, step):
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["bob"]})
+    shown = missing(holders=(GOOD, NEW), read=True)
+    assert due(beside, missing(), password_command=password_command) == {step, "hsm add"}
+    assert due(beside, shown, hsms=(GOOD, FAULTY, NEW), password_command=password_command) == {step}
+
+
+@pytest.mark.parametrize(
+    ("owners", "lacking", "verb"),
+    [(["bob"], FAULTY, "sync evidence"), ([], FAULTY, "hsm replace"), (["bob"], GOOD, "hsm replace")],
+)
+def test_nor_for_a_failed_hsm_that_has_missed_a_key(owners, lacking, verb):
+    holders = tuple(hsm for hsm in (GOOD, FAULTY, NEW) if hsm is not lacking)
+    looks = (missing((lacking,), holders, read=True), replace(CHECKED, details={UNLISTED_OWNERS: owners}))
+    situation = Situation(cluster=replace(three_hsms(), hsms=(GOOD, FAILED, NEW)), now=NOW, observations=looks)
+    assert [step.command.verb for step in failed_hsm_steps(FAILED, situation) if step.due] == [verb]
+
+
+@pytest.mark.parametrize(
+    ("owner", "count", "advice"),
+    [
+        ("kmsuser", 39, "--repair"),
+        ("kmsuser", 40, "sync evidence"),
+        ("kmsuser", 38, "sync evidence"),
+        ("kmsuser", None, "sync evidence"),
+        ("bob", 39, "sync evidence"),
+    ],
+)
+def test_beside_a_key_store_a_failed_hsm_is_removed_only_if_the_counts_agree(owner, count, advice):
+    assert advice in due_for_failed_hsm(owner, count)
+
+
+def test_the_override_for_a_key_store_is_not_advised_if_it_could_lose_a_user():
+    user = SyncFinding(
+        EvidenceKind.USER, "bob", "its role differs", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause=UserDefect.ROLE
+    )
+    assert "sync evidence" in due_for_failed_hsm("kmsuser", 39, found(user, "users"))
+
+
+def due_for_failed_hsm(owner, count, *looks):
+    looks += (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
+    totals = {GOOD.hsm_id: 40, NEW.hsm_id: 40, FAILED.hsm_id: count}
+    minutes = [NOW - ago * MINUTE for ago in range(30, 0, -1)]
+    counts = {hsm_id: [Sample(minute, total) for minute in minutes] for hsm_id, total in totals.items() if total}
+    cluster = replace(three_hsms(), hsms=(GOOD, FAILED, NEW))
+    situation = Situation(cluster=cluster, now=NOW, observations=looks, key_counts=counts)
+    (step,) = (step for step in failed_hsm_steps(FAILED, situation) if step.due)
+    return step.command
+
+
+def due_beside_key_store(extra_keys, purchase=BOUGHT):
+    """The step after the replacement is verified, given the faulty HSM's extra keys of KMS in each minute."""
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
+    minutes = [NOW - ago * MINUTE for ago in range(len(extra_keys), 0, -1)]
+    counts = {hsm.hsm_id: [Sample(minute, 40) for minute in minutes] for hsm in (GOOD, NEW)}
+    counts[FAULTY.hsm_id] = [Sample(minute, 39 + extra) for minute, extra in zip(minutes, extra_keys, strict=True)]
+    situation = Situation(
+        cluster=replace(three_hsms(), hsms=(GOOD, FAULTY, NEW)),
+        now=NOW,
+        hold=HOLD,
+        observations=(beside, missing(holders=(GOOD, NEW), read=True)),
+        key_counts=counts,
+        actions=EarlierActions(purchases=(purchase,)),
+    )
+    (advised,) = with_next_steps([current_finding(situation.problems[0], situation.cluster)], situation)
+    return next(step for step in advised.steps if not step.done and step.command.verb != "sync hold release")
+
+
+@pytest.mark.parametrize(
+    ("extra_keys", "advice"),
+    [
+        ([0] * 30, "--allow-last-copy REASON"),
+        ([0, 3, -2, 1, -3] * 6, "The changing counts can hide"),
+        ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
+        ([], "no recent key counts"),
+    ],
+    ids=["equal", "busy", "one more", "not counted"],
+)
+def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice):
+    step = due_beside_key_store(extra_keys)
+    assert advice in f"{step.says} {step.command}"
+
+
+@pytest.mark.parametrize("hsms", [(GOOD, FAULTY), (GOOD, FAULTY, NEW)], ids=["before the purchase", "after it"])
+def test_beside_a_key_store_a_failed_reading_is_no_dead_end(hsms):
+    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
+    assert due(beside, missing(holders=()), UNREADABLE, hsms=hsms) == {"sync evidence", "each-hsm"}
+
+
+def test_beside_a_key_store_the_counts_get_time_after_a_purchase():
+    assert due_beside_key_store([], replace(BOUGHT, ended=NOW)).title.startswith("Check again at")
+
+
+def test_the_done_addition_names_the_az_in_which_an_hsm_has_joined():
+    problems = judged(missing(), hsms=(GOOD, FAULTY, replace(NEW, zone=GOOD.zone)))
+    (added,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
+    assert added.done
+    assert added.title == f"Add an HSM in {GOOD.zone}"
+    assert FAULTY.zone not in added.command
+
+
+def rows(*looks, **situation):
+    """The list of the only problem, a sign for each row."""
+    (problem,) = (problem for problem in judged(*looks, **situation) if problem.follows_from is None)
+    repair = problem.remedy.repair
+    signs = ["✓" if row.is_done else "-" for row in repair.rows]
+    assert signs[repair.current] == "-"
+    signs[repair.current] = "»" if repair.is_running else "●"
+    return "".join(signs)
+
+
+def test_the_repair_of_a_missing_key_is_one_problem_with_the_same_rows_to_the_end():
+    three = (GOOD, FAULTY, NEW)
+    shown = missing(holders=(GOOD, NEW), read=True)
+    joining = replace(NEW, state=HsmState.CREATE_IN_PROGRESS)
+    leaving = replace(FAULTY, state=HsmState.DELETE_IN_PROGRESS)
+    assert rows(missing(minutes=14), hold=None, held_at=None) == "●-✓----"
+    assert rows(missing(minutes=14)) == "✓●✓----"
+    assert rows(missing(holders=())) == "✓✓●----"
+    assert rows(missing()) == "✓✓✓●---"
+    assert rows(missing(), hsms=(GOOD, FAULTY, joining)) == "✓✓✓»---"
+    assert rows(missing(), hsms=three) == "✓✓✓✓●--"
+    assert rows(shown, hsms=three) == "✓✓✓✓✓●-"
+    assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓●-"
+    assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓»-"
+    assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓●"
+
+
+def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
+    cluster = replace(three_hsms(), hsms=(GOOD, FAULTY, NEW))
+    (problem,) = open_problems([missing()], cluster, NOW)
+    unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
+    (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
+    assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●--"
+
+
+@pytest.mark.parametrize(
+    ("hsms", "holders", "is_named"),
+    [((GOOD, FAULTY, NEW), (), True), ((GOOD, NEW), (), False), ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), False)],
+)
+def test_the_sentence_keeps_the_suspect_unless_it_is_gone_or_has_the_key(hsms, holders, is_named):
+    cluster = replace(three_hsms(), hsms=hsms)
+    (problem,) = open_problems([missing()], cluster, NOW)
+    unnamed = replace(
+        current_finding(problem, cluster),
+        severity=SyncSeverity.DRIFT,
+        headline=NO_SUSPECT,
+        hsms=(),
+        holders=holders,
+    )
+    (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
+    assert (FAULTY.hsm_id in continued.sentence) is is_named
+
+
+def test_a_step_that_was_left_out_has_no_tick():
+    shown = missing(holders=(GOOD, NEW), minutes=5, read=True)
+    assert rows(shown, hsms=(GOOD, FAULTY, NEW), hold=None, held_at=None) == "--✓✓✓●-"
+    assert rows(hsms=(GOOD, FAILED, NEW), hold=None) == "-●-"
+
+
+def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
+    problems = judged(missing(minutes=20), for_keys=False)
+    assert [problem.follows_from for problem in problems] == [None, None]
+
+
+def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
+    problems = judged(missing(holders=(GOOD, NEW), read=True), hsms=(GOOD, NEW), hold=None)
+    assert [problem.severity for problem in problems] == ["unknown"]
+    (watched,) = adjust_for_repairs(problems, NOW, is_checking=True)
+    assert watched.severity == "pending"
+    assert watched.remedy.repair.is_running
+    assert adjust_for_repairs(problems, NOW + timedelta(days=2)) == problems
+
+
+def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end():
+    repairing = {"hold": None, "bought": (BOUGHT,)}
+    assert rows(hsms=(GOOD, FAILED), hold=None) == "●--"
+    assert rows(hsms=(GOOD, FAILED, replace(NEW, state=HsmState.CREATE_IN_PROGRESS)), **repairing) == "»--"
+    assert rows(hsms=(GOOD, FAILED, NEW), **repairing) == "✓●-"
+    assert rows(CHECKED, hsms=(GOOD, FAILED, NEW), **repairing) == "✓✓●"
+    assert rows(CHECKED, hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == "✓✓»"
+
+
+@pytest.mark.parametrize(("cut_off", "count"), [((FAULTY,), 1), ((GOOD,), 2), ((GOOD, FAULTY), 2)])
+def test_a_path_to_the_hsm_that_is_being_deleted_is_no_second_problem(cut_off, count):
+    reach = ClientReach(verdicts={"app1": "blocked"}, hsms=3, blocked={"app1": [hsm.hsm_id for hsm in cut_off]})
+    leaving = replace(FAILED, state=HsmState.DELETE_IN_PROGRESS)
+    problems = judged(CHECKED, hsms=(GOOD, leaving, NEW), hold=None, bought=(BOUGHT,), reach=Ok(reach))
+    assert [problem.follows_from for problem in adjust_for_repairs(problems, NOW)].count(None) == count
+
+
+@pytest.mark.parametrize(
+    "check",
+    [
+        replace(CHECKED, at=HOLD.set_at - MINUTE),
+        replace(CHECKED, verdict="incomplete"),
+        replace(CHECKED, key_count=None),
+    ],
+    ids=["before the hold", "not passed", "without keys"],
+)
+def test_only_a_passed_check_of_the_keys_after_the_hold_leads_to_its_release(check):
+    assert due(check, hsms=(GOOD, NEW)) == {"sync check"}
+
+
+def test_a_hold_for_another_reason_is_not_released_while_a_key_is_missing():
+    assert "sync hold release" not in due(missing(), for_keys=False)
+
+
+def test_at_most_one_hsm_is_bought():
+    lacks_it_too = missing(lacking=(FAULTY, NEW), read=True)
+    assert due(lacks_it_too, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
+    assert due(missing(), bought=(BOUGHT,)) == {"sync evidence"}
+    assert due(hsms=(GOOD, FAILED), hold=None, bought=(BOUGHT,)) == {"sync evidence"}
+
+
+def later_additions(kind, lacking, *looks, hsms=(GOOD, FAULTY, NEW), bought=(), for_keys=True):
+    """The `hsm add` that is due for a key or a gap in the counts, first found after NEW had joined."""
+    finding = SyncFinding(
+        kind,
+        KEY_METRIC,
+        "is behind",
+        SyncSeverity.DRIFT,
+        EvidenceLevel.CONTROL,
+        cause=LASTING_GAP,
+        hsms=(lacking.hsm_id,),
+        since=NOW - 16 * MINUTE,
+    )
+    if kind is EvidenceKind.KEY:
+        finding = replace(finding, name="later", cause="missing", first_hsms=tuple(hsm.hsm_id for hsm in hsms))
+    situation = Situation(
+        cluster=replace(three_hsms(), hsms=hsms),
+        now=NOW,
+        hold=HOLD,
+        observations=(*looks, CHECKED),
+        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys),
+    )
+    (advised,) = with_next_steps([finding], situation)
+    return [step.command for step in advised.steps if step.due and step.command.verb == "hsm add"]
+
+
+@pytest.mark.parametrize("kind", [EvidenceKind.KEY, EvidenceKind.COUNT])
+@pytest.mark.parametrize("lacking", [FAULTY, NEW], ids=["old", "new"])
+@pytest.mark.parametrize(("looks", "bought"), [((missing(),), ()), ((), (BOUGHT,))], ids=["problem", "journal"])
+def test_a_later_finding_of_the_same_repair_buys_no_second_hsm(kind, lacking, looks, bought):
+    assert not later_additions(kind, lacking, *looks, bought=bought)
+
+
+def test_an_hsm_that_was_added_for_something_else_is_no_replacement():
+    key = EvidenceKind.KEY
+    assert later_additions(key, GOOD, missing(holders=(GOOD, NEW), read=True), bought=(BOUGHT,))
+    assert later_additions(key, FAULTY, missing(holders=(NEW,), read=True), hsms=(FAULTY, NEW))
+    assert later_additions(key, FAULTY, bought=(BOUGHT,), for_keys=False)
+    assert later_additions(key, FAULTY, bought=(replace(BOUGHT, began=HOLD.set_at - MINUTE),))
+    assert later_additions(key, FAULTY, bought=(replace(BOUGHT, beside=(FAULTY.hsm_id, "hsm-gone")),))
+
+
+def test_of_two_faulty_hsms_only_the_one_without_a_replacement_gets_one():
+    problems = judged(missing((FAULTY, GOOD), (NEW,), read=True), hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,))
+    (add,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
+    assert add.title == f"Add an HSM in {GOOD.zone}"
+
+
+def test_a_key_that_nothing_can_show_is_handed_on():
+    guessed = missing(holders=())
+    assert due(guessed) == {"sync evidence", "each-hsm"}
+    assert due(guessed, UNREADABLE) == {"sync evidence"}
+    assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(replace(BOUGHT, ended=NOW),)) == {"sync check"}
+    assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
+
+
+def passed_reading():
+    """A reading of each HSM within the minute from which the counts date the loss of the key."""
+    at = NOW - 59.5 * MINUTE
+    scope = replace(missing().scope, method=Method.READING, hsms=(GOOD.hsm_id, FAULTY.hsm_id))
+    return Observation(at=at, position=at, scope=scope, verdict="in sync")
+
+
+def test_a_reading_from_just_before_the_loss_is_repeated():
+    assert due(passed_reading(), missing(holders=())) == {"sync evidence", "each-hsm"}
+
+
+def test_a_reading_that_cannot_list_the_key_is_not_repeated():
+    reading = passed_reading()
+    as_another_user = replace(reading, scope=replace(reading.scope, subjects=frozenset({keys_of("ann")})))
+    assert due(as_another_user, missing(holders=())) == {"sync evidence"}
+
+
+def test_a_reading_that_contradicted_the_report_is_not_repeated():
+    guessed = missing(holders=())
+    reading = replace(passed_reading(), sightings={guessed.findings[0].problem_id: Sighting.IN_ORDER})
+    assert due(reading, guessed) == {"sync evidence"}
+
+
+@pytest.mark.parametrize(("minutes", "verbs"), [(0.5, {"sync check"}), (15, {"sync evidence", "hsm add"})])
+def test_a_gap_in_the_counts_leads_to_a_new_hsm_only_after_a_check_15_minutes_later(minutes, verbs):
+    gap = SyncFinding(
+        EvidenceKind.COUNT,
+        KEY_METRIC,
+        "1 key behind",
+        SyncSeverity.DRIFT,
+        EvidenceLevel.CONTROL,
+        cause=LASTING_GAP,
+        hsms=(FAULTY.hsm_id,),
+        since=NOW - 30 * MINUTE,
+    )
+    check = replace(CHECKED, at=gap.since + minutes * MINUTE)
+    situation = Situation(cluster=three_hsms(), now=NOW, hold=HOLD, observations=(check,))
+    (advised,) = with_next_steps([gap], situation)
+    assert {step.command.verb for step in advised.steps if step.due} == verbs
+
+
+def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():
+    shown = missing(holders=(GOOD, NEW), read=True)
+    sole = missing(lacking=(GOOD, NEW), holders=(FAULTY,), name="sole", read=True)
+    assert due(shown, sole, hsms=(GOOD, FAULTY, NEW)) == {"sync evidence"}
+    assert due(sole, CHECKED, hsms=(GOOD, FAILED, NEW)) == {"sync evidence"}
+
+
+def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
+    situation = {"hold": None, "open_operations": Ok(["01ABC"])}
+    three = (GOOD, FAILED, NEW)
+    assert due(hsms=(GOOD, FAILED), **situation) == {"operation resume"}
+    assert due(hsms=three, **situation) == {"sync check"}
+    assert due(CHECKED, hsms=three, **situation) == {"operation resume"}
+    failed = judged(CHECKED, hsms=three, **situation)[0]
+    assert failed.remedy.repair.progress == "step 3 of 3"
+    assert failed.remedy.repair.due.command == failed.remedy.fix.command == "hsmctl operation resume 01ABC"
+
+
+def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outdated():
+    outdated = said("addresses", "app1", "app1 lacks an address")
+    problems = judged(outdated, hold=None, open_operations=Ok(["01ABC"]), clients=frozenset({"app1"}))
+    verbs = [problem.remedy.fix.command.verb for problem in problems if problem.remedy.fix.command]
+    assert verbs.index("operation resume") < verbs.index("client configure")
+
+
+def test_a_failed_hsm_is_replaced_checked_and_removed():
+    three = (GOOD, FAILED, NEW)
+    assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm replace"}
+    assert due(hsms=three, hold=None, has_client_hosts=True) == {"hsm replace"}
+    assert due(hsms=three, hold=None) == {"sync check"}
+    assert due(CHECKED, hsms=three, hold=None) == {"hsm replace"}
+    assert due(CHECKED, missing(), hsms=three) == {"hsm replace"}
+    assert due(CHECKED, missing(), hsms=three, for_keys=False) == {"sync hold release"}
+    assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm replace"}
+
+
+@pytest.mark.parametrize(
+    ("situation", "verb"),
+    [({}, "hsm replace"), ({"has_stored_password": False}, "hsm add"), ({"for_keys": False}, "hsm add")],
+)
+def test_the_single_steps_stay_where_a_repair_would_be_refused(situation, verb):
+    assert due(missing(), has_client_hosts=True, **situation) == {verb, "sync evidence"}
+
+
+def test_the_only_hsm_is_removed_after_its_replacement():
+    problems = judged(CHECKED, hsms=(FAILED, NEW), hold=None, bought=(BOUGHT,))
+    commands = [step.command for problem in problems for step in problem.remedy.steps if step.due and step.command]
+    assert "hsm replace" in [command.verb for command in commands]
+
+
+def replacing(counts, key=LISTED, via="login"):
+    world = World()
+    world.consoles.cluster.keys = (key,)
+    world.estate.keys = {hsm_id: [float(count)] * 30 for hsm_id, count in zip(HSMS, counts, strict=True)}
+    (finding,) = hsmctl(world, "sync", "check", "-o", "json", "--via", via).document["data"]["findings"]
+    return [step["command"] for step in finding["next_steps"] if step["action"] == "replace"]
+
+
+def test_each_hsm_that_lacks_the_key_gets_a_new_one_in_its_zone():
+    add, _, remove = replacing((5, 4, 4))
+    assert add.startswith(f"hsmctl hsm add {CLUSTER} --zone eu-central-1b --zone eu-central-1c")
+    assert remove.startswith(f"hsmctl hsm remove {HSMS[1]} {HSMS[2]} --allow-unequal REASON")
+
+
+def test_no_hsm_is_removed_while_the_faulty_one_is_unknown():
+    (command,) = replacing((5, 5, 5))
+    assert command.startswith(f"hsmctl sync check {CLUSTER} --via each-hsm")
+
+
+def test_another_users_key_is_verified_by_the_counts():
+    commands = replacing((5, 4, 5), replace(LISTED, coverage="full"))
+    assert not any("each-hsm" in command for command in commands)
+    assert HSMS[1] in commands[-1]
+
+
+@pytest.mark.parametrize(
+    ("counts", "key", "via"),
+    [
+        ((5, 5, 5), replace(LISTED, coverage="full", differing=("check-value",)), "login"),
+        ((5, 4, 5), LISTED, "control"),
+    ],
+    ids=["different value", "keys not listed"],
+)
+def test_nothing_is_replaced_for_another_problem(counts, key, via):
+    assert replacing(counts, key, via) == []

@@ -1,0 +1,268 @@
+"""Each condition of the rules that keep the last copy of a key or user from being deleted, alone."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.sample_cluster import CLUSTER, HSMS, NOW, three_hsms
+
+from hsmctl.cluster.rules.lasting_gaps import GapTrend
+from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.user import HsmUser, UserDefect
+from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    KEY_METRIC,
+    LASTING_GAP,
+    USER_METRIC,
+    ClusterEvidence,
+    EvidenceKind,
+    EvidenceLevel,
+    KeyPast,
+    SyncFinding,
+    SyncSeverity,
+)
+from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
+from hsmctl.sync.rules.removing.last_copy import (
+    BUSY_PAUSES,
+    PAUSES,
+    CopyAtRisk,
+    LastCopyInputs,
+    RemovalRisks,
+    allowed_pauses,
+    copies_at_risk,
+    is_at_risk,
+    no_last_copy,
+    owners_worth_listing,
+    uneven_copies,
+    unlisted_copies,
+    user_remains,
+    why_incomplete,
+    without_outdated_holders,
+)
+
+A, B, C = HSMS
+ANN = HsmUser(name="ann", role="crypto-user", locked="false", coverage="full")
+BOB = replace(ANN, name="bob")
+KEK = ReportedKey(reference="0x1", label="kek", coverage="full")
+WHOLE_CLUSTER = ClusterEvidence(
+    cluster_id=CLUSTER, active=HSMS, hsms=three_hsms().hsms, at=NOW, connected=3, users=(ANN,), as_user="ann", keys=()
+)
+ONE_HSM_DOWN = replace(WHOLE_CLUSTER, connected=2)
+USERS = Subject(Topic.USERS)
+MISSING_KEY = StoredFinding(
+    subject=keys_of("ann"),
+    problem_id="kek",
+    says="kek is missing",
+    cause=MISSING,
+    key=SeenKey(label="kek", reference="0x1"),
+    is_partial=True,
+)
+NEW_KEY = replace(MISSING_KEY, cause="being copied", is_new=True)
+MISSING_USER = StoredFinding(subject=USERS, problem_id="bob", says="bob is missing", name="bob", is_partial=True)
+OBSERVATION = Observation(at=NOW, scope=Scope(hsms=HSMS))
+
+
+def problem(finding, **changes):
+    return OpenProblem(finding=finding, found_in=OBSERVATION, **changes)
+
+
+def is_uneven(finding, evidence=WHOLE_CLUSTER, **changes):
+    return bool(uneven_copies([problem(finding, **changes)], evidence, 1))
+
+
+def test_a_user_whose_role_differs_can_be_lost():
+    assert is_uneven(replace(MISSING_USER, is_partial=False, cause=UserDefect.ROLE))
+
+
+def test_a_user_that_is_only_locked_cannot_be_lost():
+    assert not is_uneven(replace(MISSING_USER, is_partial=False))
+
+
+def test_a_missing_user_can_be_lost():
+    assert is_uneven(MISSING_USER)
+
+
+def test_a_missing_user_that_all_answering_hsms_have_cannot_be_lost():
+    assert not is_uneven(MISSING_USER, replace(ONE_HSM_DOWN, users=(ANN, BOB)))
+
+
+def test_a_key_without_a_reference_is_not_cleared_by_another_with_its_label():
+    assert is_uneven(replace(MISSING_KEY, key=SeenKey(label="kek")), replace(WHOLE_CLUSTER, keys=(KEK,)))
+
+
+def test_a_missing_key_is_not_cleared_while_its_value_differs():
+    assert is_uneven(MISSING_KEY, replace(WHOLE_CLUSTER, keys=(replace(KEK, differing=("check-value",)),)))
+
+
+def test_a_key_that_no_hsm_lists_any_more_cannot_be_lost_again():
+    assert not is_uneven(MISSING_KEY, vanished_in=OBSERVATION)
+
+
+def holders_after_passed_check(finding, checked_subject):
+    passed = Observation(at=NOW, scope=Scope(subjects=frozenset({checked_subject})), verdict="no difference seen")
+    (current,) = without_outdated_holders([problem(replace(finding, holders=(A,)))], [passed])
+    return current.finding.holders
+
+
+def test_a_passed_check_that_listed_no_users_does_not_outdate_the_holders_of_a_user():
+    assert holders_after_passed_check(MISSING_USER, keys_of("ann")) == (A,)
+
+
+def test_a_passed_check_of_users_does_not_outdate_the_holders_of_a_key():
+    assert holders_after_passed_check(MISSING_KEY, USERS) == (A,)
+
+
+def test_a_reading_of_unknown_age_does_not_show_where_a_key_is():
+    reading = replace(MISSING_KEY, hsms=(A,), holders=(B, C))
+    assert is_at_risk(problem(MISSING_KEY, reading=reading), [A], WHOLE_CLUSTER, NOW)
+
+
+def test_a_user_that_every_active_hsm_has_remains_if_a_degraded_hsm_can_be_the_one_without_it():
+    evidence = replace(WHOLE_CLUSTER, active=(A, B), degraded=(C,))
+    assert user_remains("bob", {A: [BOB], B: [BOB]}, [A], evidence)
+
+
+@pytest.mark.parametrize(
+    ("finding", "evidence", "is_out_of_reach"),
+    [
+        pytest.param(NEW_KEY, ONE_HSM_DOWN, True, id="a new key is gone"),
+        pytest.param(MISSING_KEY, ONE_HSM_DOWN, False, id="the key was not new"),
+        pytest.param(replace(NEW_KEY, key=None), ONE_HSM_DOWN, False, id="the key was listed without a reference"),
+        pytest.param(NEW_KEY, WHOLE_CLUSTER, False, id="every HSM answers"),
+        pytest.param(NEW_KEY, replace(ONE_HSM_DOWN, as_user="bob"), False, id="its user has listed nothing"),
+        pytest.param(NEW_KEY, replace(ONE_HSM_DOWN, total=1), False, id="the listing is partial"),
+        pytest.param(NEW_KEY, replace(ONE_HSM_DOWN, keys=(KEK,)), False, id="it is still listed"),
+    ],
+)
+def test_only_a_new_key_that_the_answering_hsms_have_dropped_is_out_of_reach(finding, evidence, is_out_of_reach):
+    (copy,) = copies_at_risk([problem(finding)], judge(evidence), [A], NOW)
+    assert copy.is_out_of_reach is is_out_of_reach
+
+
+def count_gap(metric, *hsm_ids):
+    return SyncFinding(
+        EvidenceKind.COUNT, metric, "", SyncSeverity.DRIFT, EvidenceLevel.CONTROL, cause=LASTING_GAP, hsms=hsm_ids
+    )
+
+
+def report_with(finding, evidence=WHOLE_CLUSTER):
+    return replace(judge(evidence), findings=(finding,))
+
+
+@pytest.mark.parametrize(
+    ("gap", "evidence", "risks"),
+    [
+        pytest.param(count_gap(USER_METRIC, B, C), ONE_HSM_DOWN, 1, id="all that remain have fewer users"),
+        pytest.param(count_gap(USER_METRIC, B), ONE_HSM_DOWN, 0, id="one that remains has as many"),
+        pytest.param(count_gap(USER_METRIC, B, C), WHOLE_CLUSTER, 0, id="a listing of all HSMs overrules counts"),
+        pytest.param(count_gap(KEY_METRIC, B, C), ONE_HSM_DOWN, 0, id="the gap is one of keys"),
+        pytest.param(count_gap(USER_METRIC), replace(ONE_HSM_DOWN, unhealthy=(B, C)), 0, id="no HSM is named"),
+    ],
+)
+def test_counts_show_the_last_copy_of_an_unlisted_user(gap, evidence, risks):
+    assert len(list(copies_at_risk([], report_with(gap, evidence), [A], NOW))) == risks
+
+
+@pytest.mark.parametrize(("metric", "risks"), [(KEY_METRIC, 1), (USER_METRIC, 0)])
+def test_only_a_lasting_gap_of_keys_shows_that_an_hsm_has_missed_a_key(metric, risks):
+    assert len(list(unlisted_copies([], report_with(count_gap(metric, A)), [A], ["bob"]))) == risks
+
+
+@pytest.mark.parametrize(
+    "finding", [NEW_KEY, replace(MISSING_KEY, is_partial=False)], ids=["it was new", "only an attribute differed"]
+)
+def test_a_key_that_was_never_missing_does_not_accuse_the_hsm_that_is_down(finding):
+    report = judge(replace(ONE_HSM_DOWN, keys=(KEK,)))
+    assert not list(unlisted_copies([problem(finding)], report, [A], ["bob"]))
+
+
+def why_incomplete_without(user, reason, *, accepted=False):
+    unlisted = UnlistedUser(user=user, reason=reason, why="no answer", accepted=accepted)
+    return why_incomplete(judge(replace(WHOLE_CLUSTER, users=(ANN, BOB), unlisted=(unlisted,))))
+
+
+def test_a_failed_listing_is_incomplete_even_if_a_sync_check_may_count_those_keys():
+    assert why_incomplete_without("bob", UnlistedReason.FAILED, accepted=True) == "bob: no answer"
+
+
+def test_a_listing_that_lacks_announced_keys_is_incomplete():
+    assert why_incomplete_without("ann", UnlistedReason.PARTLY_LISTED) == "ann: no answer"
+
+
+def test_a_user_without_a_stored_password_is_no_failure():
+    assert why_incomplete_without("bob", UnlistedReason.NO_PASSWORD) == ""
+
+
+def test_a_failed_login_of_a_user_that_the_cluster_lacks_hides_no_keys():
+    assert why_incomplete_without("cy", UnlistedReason.FAILED, accepted=True) == ""
+
+
+def test_a_user_whose_state_is_not_reported_hides_no_keys():
+    assert why_incomplete(judge(replace(WHOLE_CLUSTER, users=(replace(ANN, coverage="unknown"),)))) == ""
+
+
+def test_a_reported_key_that_turns_out_to_be_young_was_seen_all_the_same():
+    age = KeyPast(made_at=NOW - timedelta(minutes=1), was_reported=True)
+    report = judge(replace(WHOLE_CLUSTER, keys=(replace(KEK, coverage="inconsistent"),), ages={"0x1": age}))
+    assert report.findings[0].severity is SyncSeverity.UNSEEN
+    assert why_incomplete(report) == ""
+
+
+@pytest.mark.parametrize(
+    ("finding", "age", "smallest_gap", "pauses"),
+    [
+        pytest.param(NEW_KEY, KeyPast(made_at=NOW), 1, PAUSES, id="new"),
+        pytest.param(NEW_KEY, KeyPast(made_at=NOW), 9, BUSY_PAUSES, id="new on a busy cluster"),
+        pytest.param(MISSING_KEY, KeyPast(), 9, PAUSES, id="of unknown age on a busy cluster"),
+        pytest.param(MISSING_KEY, KeyPast(made_at=NOW - timedelta(days=1)), 1, 0, id="old"),
+        pytest.param(MISSING_KEY, KeyPast(was_everywhere=True), 1, 0, id="once on every HSM"),
+        pytest.param(replace(MISSING_KEY, cause=HALF_DELETED), KeyPast(), 1, 0, id="half deleted"),
+        pytest.param(MISSING_USER, KeyPast(), 1, 0, id="a user"),
+    ],
+)
+def test_only_a_key_that_aws_may_still_be_copying_is_awaited(finding, age, smallest_gap, pauses):
+    report = replace(judge(replace(WHOLE_CLUSTER, ages={"0x1": age})), key_trend=GapTrend(smallest=smallest_gap))
+    assert allowed_pauses(finding, report) == pauses
+
+
+@pytest.mark.parametrize(("obstacle", "owners"), [("no namespaces", ("bob", "cy")), ("", ("bob",))])
+def test_every_owner_must_be_listed_only_if_the_hsms_cannot_be_read_one_by_one(obstacle, owners):
+    evidence = replace(WHOLE_CLUSTER, users=(ANN, BOB, replace(ANN, name="cy")))
+    at_risk = [problem(replace(MISSING_KEY, subject=keys_of("bob")))]
+    assert owners_worth_listing(at_risk, evidence, obstacle) == owners
+
+
+KEY_COPY = CopyAtRisk("kek", "kek is missing")
+UNLISTED_COPY = CopyAtRisk(A, "it has missed a key", is_unlisted=True)
+
+
+def refusal(*copies, **details):
+    return no_last_copy(CLUSTER, RemovalRisks(copies=copies, **details), LastCopyInputs(leaving=(A,)))
+
+
+@pytest.mark.parametrize("copy", [KEY_COPY, CopyAtRisk("", "fewer users", is_user=True)], ids=["key", "counted user"])
+def test_only_a_user_with_a_name_is_to_be_repaired(copy):
+    assert "user repair" not in refusal(copy).fix
+
+
+def test_no_listing_is_advised_for_unlisted_keys_if_no_password_can_help():
+    assert refusal(UNLISTED_COPY).fix.startswith("follow the steps")
+
+
+def test_a_password_comes_after_the_steps_of_the_check_if_the_key_is_known():
+    fix = refusal(KEY_COPY, owners_to_list=("bob",), password_command="store it").fix
+    assert fix.startswith("follow the steps")
+
+
+def test_no_listing_is_advised_for_a_known_key_if_no_password_can_help():
+    assert "let hsmctl list" not in refusal(KEY_COPY, owners_to_list=("kmsuser",)).fix
+
+
+@pytest.mark.parametrize(
+    "copy", [UNLISTED_COPY, CopyAtRisk("bob", "bob is missing", is_user=True)], ids=["unlisted key", "user"]
+)
+def test_aws_support_is_advised_only_for_a_key_that_can_be_named(copy):
+    assert "AWS Support" not in refusal(copy).fix
