@@ -155,6 +155,11 @@ class Context:
         """The crypto users whose keys a sync check lists. The first is empty if `user` is not set."""
         return self.user, *self.crypto_users
 
+    @property
+    def excused_users(self) -> tuple[str, ...]:
+        """The crypto users whose keys may just be counted, and those that are meant to stay locked."""
+        return *self.count_only_users, *self.retired_users
+
     def password_source(self, user: str) -> Source | None:
         """Return where a command that makes changes finds a user's password, or None.
 

@@ -148,4 +148,5 @@ def _compares_tokens(context: Context, cluster_id: str | None) -> bool:
 
 def required_users(context: Context) -> RequiredUsers:
     """Return which crypto users must list their keys, and which need not, by one cluster's settings."""
-    return replace(RequiredUsers.in_settings(context), is_only_counted=is_only_counted(context))
+    required = RequiredUsers.of(context.checked_users, context.excused_users)
+    return replace(required, is_only_counted=is_only_counted(context))

@@ -171,7 +171,8 @@ class KeyListings(Service):
         These `accepted_users` are `kmsuser` and the users in the settings `count_only_users` and `retired_users`,
         unless the context logs in as them.
         """
-        required = RequiredUsers.in_settings(self.connection.context_of(cluster_id))
+        context = self.connection.context_of(cluster_id)
+        required = RequiredUsers.of(context.checked_users, context.excused_users)
         return ClusterKeyListing(accepted_users=required.accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:

@@ -20,7 +20,6 @@ from datetime import datetime
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.fix import Fix
-from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import ClusterSection, config_set_in
 from hsmctl.base.text_format import user_names
 from hsmctl.host.rules.user import KMS_USER
@@ -62,11 +61,6 @@ class RequiredUsers:
         """Build the requirement from the settings. The user of KMS is accepted without a setting."""
         named = frozenset(user.lower() for user in checked_users if user)
         return cls(named, frozenset({KMS_USER, *map(str.lower, count_only_users)}) - named)
-
-    @classmethod
-    def in_settings(cls, context: Context) -> RequiredUsers:
-        """The keys of `count_only_users` may just be counted, and `retired_users` are meant to stay locked."""
-        return cls.of(context.checked_users, (*context.count_only_users, *context.retired_users))
 
 
 def key_checks(observations: Sequence[Observation]) -> list[Observation]:
