@@ -53,6 +53,7 @@ from hsmctl.lab.faults.interfaces import ManyInterfaces
 from hsmctl.lab.faults.key import KeyFaults
 from hsmctl.lab.faults.policy import PolicyFaults
 from hsmctl.lab.faults.process import CloudFaults, ProcessFaults, ReplicationFaults
+from hsmctl.lab.faults.replacement import AwsReplacements
 from hsmctl.lab.faults.service import ServiceFaults
 from hsmctl.lab.faults.subnet import SubnetFaults
 from hsmctl.lab.faults.user import UserFaults
@@ -137,8 +138,8 @@ class _Parts:
     one operation (a "gap" in moto, keyed by service and operation), or `moto`.
 
     Faults: `injector` injects and clears them, `ActiveFaults` stores them, and `Effects` says what they do to the HSMs.
-    `TamperedService`, `ZonedService`, `SubnetFaults` and `ManyInterfaces` alter AWS's answers while certain faults are
-    active.
+    `AwsReplacements`, `TamperedService`, `ZonedService`, `SubnetFaults` and `ManyInterfaces` alter AWS's answers while
+    certain faults are active.
     """
 
     def __init__(self, lab: LabFolder, configuration: LabConfiguration) -> None:
@@ -187,7 +188,8 @@ class _Parts:
         network_changes.on_change = self.network.update_hsms
         self.network.apply_changes = network_changes.apply
         subnet_faults = SubnetFaults(active_faults, configuration.subnets[max(configuration.subnets)])
-        cloudhsm_with_faults = ZonedService(TamperedService(self.cloudhsm, active_faults), active_faults, self.moto)
+        self.replacements = AwsReplacements(self.cloudhsm, active_faults)
+        cloudhsm_with_faults = ZonedService(TamperedService(self.replacements, active_faults), active_faults, self.moto)
         network_handlers = network_describe_handlers(
             lambda: subnet_faults.apply_to_document(self.network.document()),
             REGION,
@@ -238,6 +240,7 @@ class _Parts:
         """
         total_skipped = self.clock.skipped + request["seconds"]
         while self.clock.skipped < total_skipped:
+            self.replacements.advance()
             self.sampler.sample_before_skip()
             self.clock.skipped = min(total_skipped, self.clock.skipped + _SKIP_STEP_SECONDS)
         return {"skipped": total_skipped}
@@ -351,6 +354,7 @@ def _serve(
         import_moto_when_idle(parts.moto, lambda: gateway.last_call, stopping)
         while still_owned(lock_descriptor, lab.lock) and not stopping.wait(_TICK_SECONDS):
             parts.injector.heal()
+            parts.replacements.advance()
             parts.sampler.sample_due()
     finally:
         stopping.set()

@@ -33,6 +33,11 @@ node-killed          1 1 6 6 0  app1, hsm-bbbbbbbbbbb
 node-frozen          1 1 3 3 1  app1, host, hsm-bbbbbbbbbbb
 node-slow            0 0 0 0 0
 hsm-replaced         0 0 0 0 0
+hsm-maintenance      0 0 0 0 0
+hsm-recovery         0 0 0 0 0
+cluster-degraded     0 0 0 0 0
+changes-refused      0 0 0 0 0
+quota-full           0 0 0 0 0
 hsm-moved            0 6 6 6 0  app1
 create-late          0 0 0 0 0
 hsm-stuck            0 0 0 0 0

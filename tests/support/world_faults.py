@@ -132,6 +132,14 @@ def _replaced(world: FaultyWorld) -> None:
     )
 
 
+def _maintained(world: FaultyWorld) -> None:
+    """AWS lists the successor beside the HSM."""
+    cluster = world.plane.held[CLUSTER]
+    successor = replace(cluster.hsms[1], hsm_id="hsm-ddddddddddd", state=HsmState.CREATE_IN_PROGRESS)
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(*cluster.hsms, successor))
+    world.plane.stuck = True
+
+
 def _delay(seconds: int, *hsm_ids: str) -> Fault:
     return lambda world: world.estate.delays.update(dict.fromkeys(hsm_ids, timedelta(seconds=seconds)))
 
@@ -229,9 +237,11 @@ WITHOUT_EFFECT = {
         "create-late",
         "csr-swapped",
         "zone-unsupported",
+        "quota-full",
         "subnet-full",
         "subnet-deleted",
     ),
+    "it shows only beside a failed HSM, as in tests/model": ("hsm-recovery", "cluster-degraded", "changes-refused"),
     "it shows only when a backup is used": ("backup-taken", "backup-key-missing", "backup-damaged", "clone-source"),
     "it shows only when keys are used or something is changed": (
         "quorum-expired",
@@ -250,6 +260,7 @@ FAULTS: dict[str, Fault] = {
     "node-killed": _down,
     "node-frozen": _frozen,
     "hsm-replaced": _replaced,
+    "hsm-maintenance": _maintained,
     "hsm-moved": _moved,
     "hsm-stuck": _state(HsmState.CREATE_IN_PROGRESS),
     "hsm-failed": _failed,

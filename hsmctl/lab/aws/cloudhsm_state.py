@@ -34,6 +34,8 @@ class HsmRecord:
     message: str = ""
     replaces: str = ""
     """The id of the HSM that this one replaced and got its users and keys from; usually empty."""
+    measured_from: float = 0.0
+    """When CloudWatch gets its first values, if AWS has created it unasked."""
 
 
 @dataclass(slots=True, kw_only=True)

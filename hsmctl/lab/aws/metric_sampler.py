@@ -165,7 +165,7 @@ class MetricSampler:
             _ClusterHsm(cluster.cluster_id, hsm.hsm_id)
             for cluster in self._clusters()
             for hsm in cluster.hsms.values()
-            if hsm.state in (HsmState.ACTIVE, HsmState.DEGRADED)
+            if hsm.state in (HsmState.ACTIVE, HsmState.DEGRADED) and hsm.measured_from <= self._clock()
         ]
 
     def _measure(self, members: Sequence[_ClusterHsm], minute: float) -> list[MinuteSample]:

@@ -90,6 +90,17 @@ _KINDS = (
     FaultKind("node-slow", _PROCESS, _TAKES_HSM_AND_SECONDS, "Every answer of the HSM is delayed.", 2),
     FaultKind("hsm-replaced", Family.SERVICE, _TAKES_HSM, "AWS replaces the HSM: new id, same address.", lasts=False),
     FaultKind("hsm-moved", Family.SERVICE, _TAKES_HSM, "AWS replaces the HSM: new id, new address.", lasts=False),
+    FaultKind(
+        "hsm-recovery", Family.SERVICE, (Parameter.SECONDS,), "AWS replaces each failed HSM after some time.", 120
+    ),
+    FaultKind(
+        "hsm-maintenance",
+        Family.SERVICE,
+        _TAKES_HSM_AND_SECONDS,
+        "AWS replaces the HSMs in turn, with a pause before each.",
+        30,
+        anywhere=True,
+    ),
     FaultKind("hsm-stuck", Family.SERVICE, (), "New HSMs stay in CREATE_IN_PROGRESS."),
     FaultKind(
         "hsm-failed", Family.SERVICE, (), "AWS cannot create new HSMs: they are DEGRADED until they are deleted."
@@ -138,6 +149,9 @@ _KINDS = (
     FaultKind("region-down", _CLOUD, (Parameter.REGION,), "All AWS services of a region are unavailable."),
     FaultKind("region-denied", _CLOUD, (Parameter.REGION,), "A service control policy forbids a region."),
     FaultKind("zone-unsupported", _CLOUD, (), "The second AZ has no CloudHSM: new HSMs are refused there."),
+    FaultKind("quota-full", _CLOUD, (), "The account's quota allows no further HSM."),
+    FaultKind("cluster-degraded", _CLOUD, (), "AWS shows a cluster as DEGRADED while one of its HSMs has failed."),
+    FaultKind("changes-refused", _CLOUD, (), "AWS adds and deletes no HSM while one has failed or is being replaced."),
     FaultKind("interfaces-many", _CLOUD, (), "EC2 searches all network interfaces only if it is asked for pages."),
     FaultKind("s3-down", _CLOUD, (), "S3 is unavailable, and with it the shared state of a team."),
     FaultKind("kms-denied", _CLOUD, (), "IAM denies every call to KMS."),

@@ -2,6 +2,7 @@
 
 `prepare` and `apply` work on the records of the emulated CloudHSM API, through functions that have the signature of its
 operations. `hsm-stuck` and `hsm-failed` need no change here; `effect.py` looks them up when an HSM is created.
+`replacement.py` carries out `hsm-recovery` and `hsm-maintenance`.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ class ServiceFaults:
             return replace(fault, detail=self.run(_create_false_csr, {}))
         if fault.hsm:
             self.run(_check_active, {"HsmId": fault.hsm})
+        if fault.name == "hsm-maintenance":
+            return replace(fault, detail={"hsms": [fault.hsm]} if fault.hsm else self.run(_list_hsms, {}))
         return fault
 
     def apply(self, fault: Fault) -> None:
@@ -93,6 +96,11 @@ def _check_active(context: ServiceContext, request: Members) -> Members:
         why = f"the HSM is {hsm.state} and its cluster {cluster.state}; both must be active"
         raise Conflict(f"cannot inject the fault into {hsm.hsm_id}", why, "hsmctl lab status")
     return {}
+
+
+def _list_hsms(context: ServiceContext, _: Members) -> Members:
+    clusters = (cluster for cluster in context.region.clusters.values() if cluster.state is ClusterState.ACTIVE)
+    return {"hsms": [hsm.hsm_id for cluster in clusters for hsm in cluster.active_hsms]}
 
 
 def _set_degraded(context: ServiceContext, request: Members) -> Members:

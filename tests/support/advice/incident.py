@@ -76,5 +76,7 @@ def _inject(lab: TwoClusters, name: str, hsm_id: str) -> None:
     if name == "replication-slow":
         values[Parameter.SECONDS] = 2  # copies take real time, which the clock does not skip
     lab.inject(name, **{parameter: values[parameter] for parameter in KINDS[name].takes if parameter in values})
-    if name in ("hsm-replaced", "hsm-moved"):
+    if name == "hsm-maintenance":
+        lab.skip(60)
+    if name in ("hsm-replaced", "hsm-moved", "hsm-maintenance"):
         until(lambda: [node["state"] for node in lab.nodes(lab.orders)] == ["running", "running"])

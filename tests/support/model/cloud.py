@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from functools import partial
 from random import Random
 
 from support.aws.memory_aws import CREATION_FAILED, FakePlane
-from support.model.timeline import DAY, Timeline, moment
+from support.model.timeline import DAY, MINUTE, Timeline, moment
 from support.model.true_cluster import TrueCluster
 from support.sample_cluster import REGION, ZONES, hsm, three_hsms
 
@@ -16,8 +17,19 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmSt
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, Unreachable
 
+REPLACEMENT_TAKES = 5 * MINUTE
 _ANSWER_SECONDS = 60
 """How long hsmctl waits for the answer to a change."""
+
+
+class Reading(StrEnum):
+    """What AWS may do while an HSM has failed or is being replaced; none of it is confirmed."""
+
+    DEGRADED_CLUSTER = "degraded cluster"
+    REFUSED_CHANGES = "refused changes"
+    FULL_QUOTA = "full quota"
+    OLD_GOES_FIRST = "old goes first"
+    """The old HSM is no longer listed while its successor is being created."""
 
 
 class Killed(BaseException):
@@ -61,6 +73,12 @@ class Cloud(FakePlane):
         self.after_record = lambda kind, fields: None
         """Called whenever hsmctl has written a record to a journal."""
         self.backup_list = ()
+        self.readings = set()
+        self.refusing_zones = set()
+        self.successors = {}
+        """For each HSM that AWS has begun to replace unasked, the id of the new one."""
+        self.first_metrics_after = 10 * MINUTE
+        """How long after it has become ACTIVE a successor is first measured."""
         self._number = 0
         self._deletions = Counter()
         for name, cluster_id, size in (("orders", "cluster-a2b3c4d5e6f", 3), ("billing", "cluster-g2h3i4j5k6l", 2)):
@@ -81,7 +99,7 @@ class Cloud(FakePlane):
 
     def clusters(self, ids=()):
         self._read()
-        return tuple(cluster for name, cluster in self.held.items() if not ids or name in ids)
+        return tuple(self._as_shown(cluster) for name, cluster in self.held.items() if not ids or name in ids)
 
     def backups(self, cluster_id=None):
         self._read()
@@ -92,6 +110,11 @@ class Cloud(FakePlane):
         new_hsm = self._new_hsm(zone, HsmState.CREATE_IN_PROGRESS, address)
 
         def accept():
+            self._check_accepts_changes(cluster_id, "CreateHsm")
+            if Reading.FULL_QUOTA in self.readings:
+                raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "The account has reached its limit of HSMs")
+            if zone in self.refusing_zones:
+                raise CloudHsmRefusal("cloudhsm:CreateHsm refused", "The request cannot be fulfilled")
             # If somebody deletes an HSM of the zone, the one that was bought looks like its replacement by AWS.
             self.purchases.append((step, self._deletions[cluster_id, zone]))
             self._start_creation(cluster_id, new_hsm)
@@ -123,6 +146,7 @@ class Cloud(FakePlane):
 
     def delete_hsm(self, cluster_id, hsm_id):
         def accept():
+            self._check_accepts_changes(cluster_id, "DeleteHsm")
             if self.states(cluster_id).get(hsm_id) in (None, HsmState.DELETE_IN_PROGRESS):
                 raise CloudHsmRefusal("cloudhsm:DeleteHsm refused", f"no HSM {hsm_id}")
             self.start_deletion(cluster_id, hsm_id)
@@ -150,6 +174,70 @@ class Cloud(FakePlane):
         self.true[cluster_id].leave(hsm_id)
         self._list(cluster_id, new_hsm)
         self.true[cluster_id].join(new_hsm.hsm_id)
+
+    def begin_replacement(self, cluster_id, hsm_id):
+        """Replace an HSM as AWS does: on the same interface and address, within five minutes, and unseen by CloudTrail.
+
+        Nothing happens if the HSM is joining, leaving, gone, or being replaced already.
+        """
+        if self.states(cluster_id).get(hsm_id) not in (HsmState.ACTIVE, HsmState.DEGRADED) or hsm_id in self.successors:
+            return
+        old = next(member for member in self.held[cluster_id].hsms if member.hsm_id == hsm_id)
+        successor = replace(old, hsm_id=self._new_id("hsm"), state=HsmState.CREATE_IN_PROGRESS, message="")
+        self.successors[hsm_id] = successor.hsm_id
+        self._list(cluster_id, successor)
+        if Reading.OLD_GOES_FIRST in self.readings:
+            self._unlist(cluster_id, hsm_id)
+            self.true[cluster_id].leave(hsm_id)
+        self.timeline.later(REPLACEMENT_TAKES, partial(self._finish_replacement, cluster_id, hsm_id))
+
+    def replace_if_failed(self, cluster_id, hsm_id, after):
+        """Replace an HSM so many seconds from now, unless it works by then."""
+
+        def begin():
+            if hsm_id in self.failed_ids(cluster_id):
+                self.begin_replacement(cluster_id, hsm_id)
+
+        self.timeline.later(after, begin)
+
+    def maintain(self, cluster_id, pause=15 * MINUTE):
+        """Replace the present HSMs in turn, beginning now; `pause` is from the end of one to the start of the next."""
+        first, *others = self.states(cluster_id)
+        self.begin_replacement(cluster_id, first)
+        for turn, hsm_id in enumerate(others, 1):
+            self.timeline.later(turn * (REPLACEMENT_TAKES + pause), partial(self.begin_replacement, cluster_id, hsm_id))
+
+    def failed_ids(self, cluster_id):
+        states = self.states(cluster_id)
+        hsms = self.true[cluster_id].hsms if cluster_id in self.true else {}
+        degraded_ids = [hsm_id for hsm_id, state in states.items() if state is HsmState.DEGRADED]
+        return [hsm_id for hsm_id, hsm in hsms.items() if hsm.is_dead or hsm.is_unhealthy or hsm_id in degraded_ids]
+
+    def is_replacing(self, cluster_id):
+        states = self.states(cluster_id)
+        return any(states.get(hsm_id) is HsmState.CREATE_IN_PROGRESS for hsm_id in self.successors.values())
+
+    def _finish_replacement(self, cluster_id, hsm_id):
+        successor_id = self.successors[hsm_id]
+        cluster = self.true[cluster_id]
+        if self.states(cluster_id).get(successor_id) is not HsmState.CREATE_IN_PROGRESS:
+            return
+        self.set_state(cluster_id, successor_id, HsmState.ACTIVE)
+        cluster.join(successor_id)
+        cluster.hsms[successor_id].measured_from = self.timeline.now + self.first_metrics_after
+        if hsm_id in cluster.hsms:
+            self.set_state(cluster_id, hsm_id, HsmState.DELETE_IN_PROGRESS)
+            cluster.leave(hsm_id)
+            self.timeline.later(100, partial(self._unlist, cluster_id, hsm_id))
+
+    def _as_shown(self, cluster):
+        if Reading.DEGRADED_CLUSTER in self.readings and self.failed_ids(cluster.cluster_id):
+            return replace(cluster, state=ClusterState.DEGRADED)
+        return cluster
+
+    def _check_accepts_changes(self, cluster_id, operation):
+        if Reading.REFUSED_CHANGES in self.readings and (self.failed_ids(cluster_id) or self.is_replacing(cluster_id)):
+            raise CloudHsmRefusal(f"cloudhsm:{operation} refused", "The cluster cannot be changed now")
 
     def set_state(self, cluster_id, hsm_id, state, message=""):
         cluster = self.held[cluster_id]

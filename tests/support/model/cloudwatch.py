@@ -110,7 +110,7 @@ class CloudWatch:
             return []
         habit = crc32(hsm_id.encode()) * self._is_late
         now = self._clock.monotonic()
-        first_minute = int(start // MINUTE) + 1
+        first_minute = int(max(start, hsm.measured_from) // MINUTE) + 1
         last_minute = int(min(end, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
         samples = []
         for minute in range(first_minute, last_minute + 1):

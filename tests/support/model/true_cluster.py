@@ -43,6 +43,8 @@ class TrueHsm:
     is_dead: bool = False
     is_unhealthy: bool = False
     """Whether CloudWatch says so although the HSM still reports its counts."""
+    measured_from: float = LONG_AGO
+    """When CloudWatch begins to get its values."""
     is_cut_off: bool = False
     """Whether the client host cannot reach it."""
 
