@@ -1,7 +1,6 @@
 """Checks the client hosts of a cluster on behalf of the package `status`.
 
-The check itself is in the package `access`, which `status` may not import. The command's session therefore carries
-`check_clients` as a function.
+The check itself is in the package `access`, which `status` may not import, so `app/areas.py` hands it to the commands.
 """
 
 from __future__ import annotations

@@ -18,10 +18,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from hsmctl.app.cluster_clients import check_clients
+from hsmctl.app.areas import AREAS
 from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, FormAnswer, ResultSummary, command_arguments
 from hsmctl.app.form_labels import field_help, field_label, form_title
-from hsmctl.app.plans import blocked_zones, end_if_parked, plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import MODULES, to_usage_error
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.marks import Mark
@@ -29,7 +28,8 @@ from hsmctl.base.text_format import printable
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.output import Output
 from hsmctl.cli.parameters import Completed, OutputPath, current_names, is_rare
-from hsmctl.cli.session import Session, shell_context_of_ui
+from hsmctl.cli.session import Session
+from hsmctl.cli.suggestions import shell_context_of_ui
 from hsmctl.cli.verb import Noun, Shared, Verb
 from hsmctl.cli.view import AnswerOrigin, View
 
@@ -127,20 +127,8 @@ def fill(connection: Connection, form: Form, filled: FieldValues) -> FormAnswer:
     plans = list[Plan]()
     stream = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", newline="\n")
     output = _FormOutput(stdout=stream, stderr=stream, environ={})
-    session = Session(
-        playbook=playbook_of,
-        with_warnings=with_warnings,
-        with_guards=with_guards,
-        plan_repair=plan_repair,
-        end_if_parked=end_if_parked,
-        check_clients=check_clients,
-        blocked_zones=blocked_zones,
-        out=output,
-        environ={},
-        logs=False,
-    )
+    session = Session(out=output, environ={}, areas=AREAS, age=lambda: 0.0, logs=False, hand_over=plans.append)
     session.connection = session.without_context = connection
-    session.hand_over = plans.append
     session.out.shell_context = lambda: replace(shell_context_of_ui(connection.context), typed=session.typed_command)
     arguments = list(command_arguments(form, filled, connection.break_glass))
     try:

@@ -1,8 +1,8 @@
 """Connects plans with the packages that the code which makes a plan may not import.
 
 The functions here add warnings, guards and updates of client hosts to a plan. Others find its playbook and the command
-to suggest afterwards. `app/root.py` hands them to the commands through the `Session`. Most imports are inside the
-functions, so that commands start quickly.
+to suggest afterwards. `app/areas.py` hands them to the commands. Most imports are inside the functions, so that
+commands start quickly.
 """
 
 from __future__ import annotations

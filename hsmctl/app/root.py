@@ -18,18 +18,7 @@ import click
 from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
-from hsmctl.app.cluster_clients import check_clients
-from hsmctl.app.plans import (
-    blocked_zones,
-    end_if_parked,
-    next_command,
-    plan_repair,
-    playbook_of,
-    read_ahead,
-    with_clients,
-    with_guards,
-    with_warnings,
-)
+from hsmctl.app.areas import AREAS
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -216,22 +205,7 @@ def run(
         format=_typed_format(arguments),
         service=next((word.upper() for word in arguments if word in NOUNS), "HSMCTL"),
     )
-    session = Session(
-        playbook=playbook_of,
-        with_warnings=with_warnings,
-        with_guards=with_guards,
-        plan_repair=plan_repair,
-        end_if_parked=end_if_parked,
-        check_clients=check_clients,
-        blocked_zones=blocked_zones,
-        with_clients=with_clients,
-        next_command=next_command,
-        read_ahead=read_ahead,
-        out=out,
-        connect=connect,
-        environ=environ,
-        age=age,
-    )
+    session = Session(out=out, environ=environ, areas=AREAS, age=age, connect=connect)
     try:
         code = _invoke(arguments, session)
         out.flush()
@@ -254,9 +228,6 @@ def run(
 def _invoke(arguments: Sequence[str], session: Session) -> int:
     """Parse and run the command; exceptions of click become exit codes or errors of hsmctl."""
     if "_HSMCTL_COMPLETE" in os.environ:
-        from hsmctl.app.completion_names import complete_names
-
-        session.complete = complete_names
         root.main(prog_name="hsmctl", obj=session)
     try:
         with root.make_context("hsmctl", list(arguments), obj=session) as context:

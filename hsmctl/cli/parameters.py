@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from hsmctl.base.output_files import FileKind
 
 F = TypeVar("F", bound=Callable[..., object])
+ALL = "all"
+"""The value of --regions that means every region."""
 
 
 _CLUSTER = "--cluster"
@@ -51,7 +53,7 @@ class Completed(click.types.StringParamType):
         incomplete: str,
     ) -> list[CompletionItem]:
         """Return the names that begin with what was typed."""
-        return ctx.ensure_object(Session).complete(ctx, self.kind, incomplete)
+        return ctx.ensure_object(Session).areas.complete(ctx, self.kind, incomplete)
 
 
 class OutputPath(click.Path):
@@ -256,3 +258,8 @@ crypto_user_option = click.option(
     callback=_validate_user_name,
     help="Crypto user of the cluster to log in as. Default: the configured one.",
 )
+
+
+def split_names(text: str | None) -> list[str]:
+    """Return the names in a comma-separated option value."""
+    return [name for name in (text or "").split(",") if name]

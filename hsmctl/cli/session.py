@@ -2,8 +2,8 @@
 
 `app/root.py` creates it, as does `app/forms.py` for a form of the terminal UI, and each command gets it as its first
 argument. It holds the options that all commands share, opens the `Connection` to the chosen context on first use, and
-prints the answer with `show`. Its function fields lead to code in packages that `cli` may not import. `"connection" in
-vars(self)` tests whether that cached property is open, without opening it.
+prints the answer with `show`. `"connection" in vars(self)` tests whether that cached property is open, without opening
+it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
@@ -22,29 +21,20 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, i
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
 from hsmctl.base.settings.loader import LAB, folders, load, selected_context
+from hsmctl.cli.areas import Areas
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.secret_prompt import AT_TERMINAL, ask, ask_mfa_code
+from hsmctl.cli.suggestions import shell_context_of
 from hsmctl.cli.view import AnswerOrigin, View
 from hsmctl.connection import Connection
 
 if TYPE_CHECKING:
-    import click
-    from click.shell_completion import CompletionItem
-
     from hsmctl.aws.account import Account
-    from hsmctl.aws.cluster import Cluster
-    from hsmctl.base.evidence import Outcome
-    from hsmctl.change.operations import Playbook
-    from hsmctl.change.rules.client_options import ClientOptions
-    from hsmctl.change.rules.interlock import SafetyCheck
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.host.rules.client_check import ClientFinding
     from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
-ALL = "all"
-"""The value of --regions that means every region."""
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
 """A function that opens a connection, given the settings and a function that prompts for secrets."""
 
@@ -55,32 +45,11 @@ class Session:
 
     out: Output
     environ: Mapping[str, str]
-    playbook: Callable[[Connection, str], Playbook]
-    """Returns the playbook, which has the functions that run the steps, for the noun that a plan names."""
-    with_warnings: Callable[[Connection, Plan], Plan]
-    """Adds the warnings of other packages to a plan, such as those about drift."""
-    with_guards: Callable[[Connection, Plan, Mapping[SafetyCheck, str]], Plan]
-    """Adds the checks of keys and network paths to a plan that adds or deletes HSMs, with the operator's waivers."""
-    plan_repair: Callable[[Connection, Cluster, str, Mapping[SafetyCheck, str], timedelta | None], Plan]
-    """Plans the guarded replacement of a faulty HSM, with the operator's waivers and the time to wait for AWS."""
-    check_clients: Callable[[Connection, Cluster, float], dict[str, Outcome[tuple[ClientFinding, ...]]]] = lambda *_: {}
-    """Checks the client hosts of a cluster within a time limit in seconds."""
-    blocked_zones: Callable[[Connection, Cluster], Mapping[str, int]] = lambda _, __: {}
-    """Counts by zone the clients that could not reach a new HSM there."""
-    with_clients: Callable[[Connection, Plan, ClientOptions], Plan] = lambda _, plan, __: plan
-    """Adds updates of the client hosts, or warnings about them, to a plan that adds or deletes HSMs."""
-    end_if_parked: Callable[[Session, Cluster], None] = lambda _, __: None
-    """Ends a check with an answer if the cluster is parked, which means kept without HSMs on purpose."""
-    complete: Callable[[click.Context, str, str], list[CompletionItem]] = lambda *_: []
-    """Finds the names of a kind that begin with a text, for the shell."""
-    read_ahead: Callable[[Connection], None] = lambda _: None
-    """Starts the reads that `with_warnings` needs for a plan about a cluster."""
-    next_command: Callable[[Session, Plan, Mapping[str, str]], str] = lambda *_: ""
-    """Finds the command to run after a plan, from the plan and the results of its steps."""
+    areas: Areas
+    age: Callable[[], float]
+    """Seconds since the process started; a time limit counts from there."""
     connect: Connect | None = None
     """Creates the connection; None creates the real one."""
-    age: Callable[[], float] = lambda: 0.0
-    """Seconds since the process started; a time limit counts from there."""
     typed: dict[str, object] = field(default_factory=dict)
     """The shared options that were typed, by name; one after the verb overrides one before the noun."""
     logs: bool = True
@@ -478,39 +447,6 @@ class Session:
                 if not connection.logins.find(replica).is_stored:
                     keys[connection.logins.find(replica).prompt_name] = f"tokens.{replica.name}.password"
         return keys
-
-
-def shell_context_of(context: Context, flags: Flags) -> ShellContext:
-    """Return what a suggested command needs to work in the context that these options choose."""
-    endpoint_url = flags.endpoint_url or ""
-    return ShellContext(
-        options={
-            "--lab": flags.lab,
-            "--context": flags.context or "",
-            "--profile": flags.profile or "",
-            "--region": flags.region or "",
-            "--endpoint-url": endpoint_url,
-        },
-        aws_options={
-            "--region": context.region or "",
-            "--profile": context.profile or "",
-            "--endpoint-url": endpoint_url,
-        },
-        profiles_by_account={account: entry.profile for account, entry in context.accounts.items()},
-    )
-
-
-def shell_context_of_ui(context: Context) -> ShellContext:
-    """Return what a suggested command needs to work in a context of the UI, whose region may have been switched."""
-    flags = Flags(context=context.name, profile=context.profile, region=context.region)
-    if context.kind is ContextKind.LAB:
-        flags = Flags(lab=True)
-    return shell_context_of(context, flags)
-
-
-def split_names(text: str | None) -> list[str]:
-    """Return the names in a comma-separated option value."""
-    return [name for name in (text or "").split(",") if name]
 
 
 def _unlisted_token(name: str) -> Replica:

@@ -14,6 +14,7 @@ from operator import is_
 from typing import Any, TypeVar, cast
 
 from hsmctl.base.command import Advice, ShellContext, advice_in_one_line, for_cluster, in_context
+from hsmctl.base.settings import Context, ContextKind, Flags
 
 T = TypeVar("T")
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
@@ -30,6 +31,34 @@ def with_runnable_commands(document: T, context: ShellContext, cluster: str | No
         in_one_line: Whether each piece of advice must be one line, as in JSON.
     """
     return cast("T", _Completion(context, in_one_line=in_one_line).complete(document, cluster))
+
+
+def shell_context_of(context: Context, flags: Flags) -> ShellContext:
+    """Return what a suggested command needs to work in the context that these options choose."""
+    endpoint_url = flags.endpoint_url or ""
+    return ShellContext(
+        options={
+            "--lab": flags.lab,
+            "--context": flags.context or "",
+            "--profile": flags.profile or "",
+            "--region": flags.region or "",
+            "--endpoint-url": endpoint_url,
+        },
+        aws_options={
+            "--region": context.region or "",
+            "--profile": context.profile or "",
+            "--endpoint-url": endpoint_url,
+        },
+        profiles_by_account={account: entry.profile for account, entry in context.accounts.items()},
+    )
+
+
+def shell_context_of_ui(context: Context) -> ShellContext:
+    """Return what a suggested command needs to work in a context of the UI, whose region may have been switched."""
+    flags = Flags(context=context.name, profile=context.profile, region=context.region)
+    if context.kind is ContextKind.LAB:
+        flags = Flags(lab=True)
+    return shell_context_of(context, flags)
 
 
 class _Completion:

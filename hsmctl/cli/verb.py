@@ -47,8 +47,9 @@ from hsmctl.cli.parameters import (
     named_for_help,
     overrides_check,
     program_words,
+    split_names,
 )
-from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from support.healthy.shapes import Shape
 from support.world import CLUSTER, HSMS, World, aes, lab_context
 
 from hsmctl.app import completion_names
+from hsmctl.app.areas import AREAS
 from hsmctl.app.commands.completion import VARIABLE
-from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.app.root import root
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import Context
@@ -35,11 +35,8 @@ def offered(world: World, line: str, folder: Path, context: Context | None = Non
     environ = {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml")}
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ)
     session = Session(
-        playbook=playbook_of,
-        with_warnings=with_warnings,
-        plan_repair=plan_repair,
-        with_guards=with_guards,
-        complete=completion_names.complete_names,
+        areas=AREAS,
+        age=lambda: 0.0,
         out=out,
         environ=environ,
         connect=lambda *_: world.hsmctl(context, folder=folder),

@@ -11,8 +11,8 @@ import pytest
 from support.command_run import hsmctl
 from support.world import CLUSTER, ENDPOINT, HSMS, World
 
+from hsmctl.app.areas import AREAS
 from hsmctl.app.commands.ui import start_missing_lab
-from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.cli.output import Output
@@ -51,10 +51,8 @@ def test_the_ui_starts_a_lab_only_if_asked_for_one_that_does_not_exist(tmp_path:
         (tmp_path / "context.toml").touch()
     environ = {"HSMCTL_STATE_HOME": str(tmp_path), "HSMCTL_LAB_HOME": str(tmp_path)}
     session = Session(
-        playbook=playbook_of,
-        with_warnings=with_warnings,
-        plan_repair=plan_repair,
-        with_guards=with_guards,
+        areas=AREAS,
+        age=lambda: 0.0,
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ=environ),
         environ=environ,
         connect=lambda *_: world.hsmctl(folder=tmp_path),

@@ -11,7 +11,7 @@ import pytest
 from support.screens.stage import Stage
 from support.world import World
 
-from hsmctl.app.plans import plan_repair, playbook_of, with_guards, with_warnings
+from hsmctl.app.areas import AREAS
 from hsmctl.aws.errors import IamDenial
 from hsmctl.base.aws_profiles import describe_profiles
 from hsmctl.base.settings import Flags
@@ -47,10 +47,8 @@ async def _started(home: Path, world: World) -> AsyncIterator[Stage]:
     command = Session(
         out=Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}),
         environ=environ,
-        playbook=playbook_of,
-        with_warnings=with_warnings,
-        plan_repair=plan_repair,
-        with_guards=with_guards,
+        areas=AREAS,
+        age=lambda: 0.0,
         connect=lambda settings, _: world.hsmctl(settings.context, folder=settings.state_folder),
     )
     app = FirstStartApp(command)

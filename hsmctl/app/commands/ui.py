@@ -27,8 +27,8 @@ from hsmctl.base.output_files import FileKind, write_output
 from hsmctl.base.private_files import private_folder
 from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import config_path, folders, read_ui, selected_context
-from hsmctl.cli.parameters import Completed, OutputPath, Rare
-from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.parameters import Completed, OutputPath, Rare, split_names
+from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 
 _PICTURE = FileKind(mode=0o600, failure=UsageError)

@@ -19,8 +19,8 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant
 from hsmctl.base.time_limit import current_limit
 from hsmctl.change.rules.operation import OperationState
-from hsmctl.cli.parameters import CLUSTER_NAME, Completed, timeout_option
-from hsmctl.cli.session import ALL, Session, split_names
+from hsmctl.cli.parameters import ALL, CLUSTER_NAME, Completed, split_names, timeout_option
+from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View

@@ -265,12 +265,12 @@ def scale(
         # Three things decide how --to spreads the HSMs. `blocked` counts for each zone the clients that could not reach
         # it. In `avoided` zones AWS will probably create no HSM. Among equal zones, those come first that had HSMs
         # before the cluster was scaled to 0 (`old_addresses`).
-        blocked = session.blocked_zones(session.connection, selected) if total else {}
+        blocked = session.areas.blocked_zones(session.connection, selected) if total else {}
         avoided = zones.doubts(selected).avoided
         wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided)
         # The guards check that no HSM to be deleted has the last copy of a key, or is the only one that a client
         # reaches.
-        return session.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
+        return session.areas.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
 
     return run_change(session, options, plan)
 

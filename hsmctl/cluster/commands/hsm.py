@@ -94,11 +94,11 @@ def add_hsms(
             check_size(selected, len(existing_hsms(selected)) + (count or 1))
             # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
             # create no HSM.
-            blocked = session.blocked_zones(connection, selected)
+            blocked = session.areas.blocked_zones(connection, selected)
             avoided = connection.use(HsmZones).doubts(selected).avoided
             new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked, avoided)
         addition = hsms.plan_add(selected, new_zones, waivers, are_named=bool(zones))
-        return session.with_guards(connection, addition, waivers)
+        return session.areas.with_guards(connection, addition, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -132,7 +132,7 @@ def remove_hsms(
     def plan() -> Plan:
         connection = session.connection
         removal = connection.use(Hsms).plan_remove(connection.account.cluster_of_hsm(hsms[0], cluster), hsms, waivers)
-        return session.with_guards(connection, removal, waivers)
+        return session.areas.with_guards(connection, removal, waivers)
 
     return run_change(session, options, plan, reads_ahead=True)
 
@@ -192,9 +192,9 @@ def replace_hsm(
         selected = session.connection.account.cluster_of_hsm(hsm, cluster)
         if repair:
             wait = None if wait_for_copy is None else timedelta(seconds=wait_for_copy)
-            return session.plan_repair(session.connection, selected, hsm, waivers, wait)
+            return session.areas.plan_repair(session.connection, selected, hsm, waivers, wait)
         replacement = session.connection.use(Hsms).plan_replace(selected, hsm, waivers, keep_ip=keep_ip)
-        replacement = session.with_guards(session.connection, replacement, waivers)
+        replacement = session.areas.with_guards(session.connection, replacement, waivers)
         old_hsm = find_hsm(selected, hsm)
         replacement = _prepare_for_unequal_counts(replacement, selected, old_hsm.hsm_id)
         safety_checks = session.connection.use(SafetyChecks)

@@ -40,7 +40,7 @@ def plan(session: Session, wanted: IntegrationOptions) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
     planned = _plan_service(session).apply(wanted)
-    playbook = session.playbook(session.connection, planned.plan.noun)
+    playbook = session.areas.playbook(session.connection, planned.plan.noun)
     checked_plan = session.connection.operations.with_preconditions(planned.plan, playbook)
     document = IntegrationPlanShown(plan=plan_document(checked_plan), files=planned.differences)
     return session.show(

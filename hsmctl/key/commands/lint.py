@@ -513,7 +513,7 @@ def _end_if_parked(session: Session, choice: TokenChoice) -> None:
     if choice.name or (session.connection.context.tokens and not choice.cluster):
         return
     with suppress(HsmctlError):  # the listing's own error is then more useful
-        session.end_if_parked(session, session.connection.account.cluster_or_only(choice.cluster))
+        session.areas.end_if_parked(session, session.connection.account.cluster_or_only(choice.cluster))
 
 
 def _exit_code(verdict: LintResult) -> ExitCode:

@@ -121,7 +121,7 @@ def exposure(
     if from_snapshot:
         loaded, members_known = _from_file(net_options)
     else:
-        session.end_if_parked(session, options.resolve_cluster(session, net_options))
+        session.areas.end_if_parked(session, options.resolve_cluster(session, net_options))
         loaded, members_known = _from_aws(session, net_options)
     inquiry = loaded.inquiry
     registered = Registered(clients=inquiry.clients, hsms=inquiry.hsms)

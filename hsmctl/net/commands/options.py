@@ -255,7 +255,7 @@ def _load_from_aws(session: Session, net_options: NetOptions) -> LoadedInquiry:
     If the cluster is parked, which means kept without HSMs on purpose, the command ends here with nothing to check.
     """
     cluster = resolve_cluster(session, net_options)
-    session.end_if_parked(session, cluster)
+    session.areas.end_if_parked(session, cluster)
     ends, names = resolve_endpoints(session, cluster, net_options)
     collection = collect_snapshot(session, ends, net_options)
     inquiry = load(collection.document)

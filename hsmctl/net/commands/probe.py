@@ -422,7 +422,7 @@ def _analyze_aws_network(
     parked, which means kept without HSMs on purpose, the command ends here with exit code 0.
     """
     cluster = options.resolve_cluster(session, net_options)
-    session.end_if_parked(session, cluster)
+    session.areas.end_if_parked(session, cluster)
     if net_options.typed_clients:  # a client that was named need not be one of this cluster
         entries = session.connection.context_of(None).clients
     else:

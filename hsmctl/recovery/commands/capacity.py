@@ -50,7 +50,7 @@ def capacity(session: Session, cluster: str | None) -> int:
     """
     session.check_account()
     selected_cluster = session.connection.account.cluster_or_only(cluster)
-    session.end_if_parked(session, selected_cluster)
+    session.areas.end_if_parked(session, selected_cluster)
     limits = session.connection.use(Capacities).read(selected_cluster, seconds_left())
     code = worst(limit.finding for limit in limits).exit_code
     return session.show(

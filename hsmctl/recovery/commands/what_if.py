@@ -82,7 +82,7 @@ def what_if(
         outcomes = _simulate_region_loss(session, selected_cluster, seconds_left())
     else:
         # A parked cluster is kept without HSMs on purpose; the command then says so and ends here.
-        session.end_if_parked(session, selected_cluster)
+        session.areas.end_if_parked(session, selected_cluster)
         outcomes = _simulate_losses(session, selected_cluster, losses(selected_cluster, zone, hsm), via, seconds_left())
     return session.show(
         WHAT_IF, outcomes, region=selected_cluster.region, code=worst(_all_findings(outcomes)).exit_code

@@ -32,8 +32,8 @@ from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
-from hsmctl.cli.parameters import OutputPath, Rare, timeout_option
-from hsmctl.cli.session import Session, split_names
+from hsmctl.cli.parameters import OutputPath, Rare, split_names, timeout_option
+from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View

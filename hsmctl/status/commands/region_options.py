@@ -13,7 +13,9 @@ from functools import partial
 
 import click
 
-from hsmctl.cli.session import ALL, Session, shell_context_of, split_names
+from hsmctl.cli.parameters import ALL, split_names
+from hsmctl.cli.session import Session
+from hsmctl.cli.suggestions import shell_context_of
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.status.rules.status import ClusterStatus
@@ -95,7 +97,7 @@ def _prepare_every_check(
     checks = connection.use(EveryCheck)
     if may_prompt:
         checks.ask_passwords(options)
-    return partial(checks.read_statuses, options, session.check_clients, may_prompt=may_prompt)
+    return partial(checks.read_statuses, options, session.areas.check_clients, may_prompt=may_prompt)
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:

@@ -17,8 +17,8 @@ from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import json_text
 from hsmctl.base.settings import Settings
 from hsmctl.base.time_limit import current_limit, seconds_left
-from hsmctl.cli.parameters import Completed, Rare, timeout_option
-from hsmctl.cli.session import ALL, Session, split_names
+from hsmctl.cli.parameters import ALL, Completed, Rare, split_names, timeout_option
+from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.commands.monitoring_files import OUT, show_file

@@ -8,8 +8,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from hsmctl.base.settings import Context
-from hsmctl.cli.session import shell_context_of_ui
-from hsmctl.cli.suggestions import with_runnable_commands
+from hsmctl.cli.suggestions import shell_context_of_ui, with_runnable_commands
 
 T = TypeVar("T")
 
