@@ -13,6 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl.access.library_start import LibraryStarts, untested_library
 from hsmctl.access.mtls_policy import MtlsPolicies, certificate_paths
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
@@ -32,6 +33,7 @@ from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_chan
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
+    LIBRARY,
     ClientAspect,
     ClientFinding,
     ClientState,
@@ -40,6 +42,7 @@ from hsmctl.host.rules.client_check import (
     ExpectedClient,
     certificate_command,
     check_client,
+    keeps_from_starting,
 )
 from hsmctl.host.rules.mtls import NO_CERTIFICATE
 from hsmctl.host.rules.probe import LOCAL
@@ -76,7 +79,7 @@ class ClientChecks(Service):
         Args:
             hosts: The names of the hosts; empty for all hosts of the cluster.
             seconds: The time limit for all hosts together.
-            connect: Whether to also start cloudhsm-cli on each host and connect to the HSMs, without a login.
+            connect: Whether to also start cloudhsm-cli and the PKCS#11 library on each host, without a login.
         """
         deadline = self.clock.monotonic() + seconds
         host_names = tuple(hosts) or self.connection.host_names(cluster, self.connection.clients.names())
@@ -123,7 +126,7 @@ class ClientChecks(Service):
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding]
     ) -> Iterator[ClientFinding]:
         """Warn of each client certificate that expires soon or has expired, unless `findings` cover it."""
-        reported_components = {finding.component for finding in findings if finding.what == ClientAspect.CERTIFICATE}
+        reported_components = _with_certificate_fault(findings)
         for certificate in self.note_certificates(cluster, state):
             standing = standing_at(self.clock.now(), certificate.not_after)
             if standing is not CertificateStanding.VALID and certificate.part not in reported_components:
@@ -215,7 +218,7 @@ class ClientChecks(Service):
                 error for error in errors if error.what != ClientAspect.CONNECTION
             ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
-        sentences = {client_subject: failures}
+        sentences = {client_subject: [*failures, *self.use(LibraryStarts).unseen_problems(cluster, host, findings)]}
         for finding in findings:
             if finding.what == ClientAspect.ADDRESSES:
                 sentences.setdefault(addresses_subject, [])
@@ -238,10 +241,45 @@ class ClientChecks(Service):
         findings = self.configuration_findings(cluster, state)
         has_cli = any(component.name == "cli" for component in state.components)
         accepts_clients = bool(cluster.active_hsms) and cluster.state not in BEFORE_TLS
-        if connect_until is not None and has_cli and accepts_clients:
+        if connect_until is None:
+            return findings
+        if has_cli and accepts_clients:
             connection = self._connection_finding(cluster, state, findings, connect_until)
-            return self._with_certificate_findings(cluster, state, findings, connection, connect_until)
-        return findings
+            findings = self._with_certificate_findings(cluster, state, findings, connection, connect_until)
+        return *findings, *self.library_findings(cluster, state, findings, connect_until)
+
+    def library_findings(
+        self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
+    ) -> tuple[ClientFinding, ...]:
+        """Test that the PKCS#11 library starts. A failure that the cluster or the network explains is only a note.
+
+        Args:
+            findings: The findings about the configuration, and that of cloudhsm-cli's connection test if there was one.
+        """
+        cli_findings = [finding for finding in findings if finding.component == "cli"]
+        levels = {finding.level for finding in cli_findings if finding.what == ClientAspect.CONNECTION}
+        has_library = any(finding.component == LIBRARY for finding in findings)
+        if has_library and FindingLevel.BAD in levels and not any(map(keeps_from_starting, cli_findings)):
+            return (untested_library(state.host, "cloudhsm-cli reaches no HSM"),)
+        results = self.use(LibraryStarts).test(cluster, state, findings, deadline)
+        has_failed = any(result.level is FindingLevel.BAD for result in results)
+        if has_failed and (why := self._outage(cluster, deadline, is_reached=bool(levels - {FindingLevel.BAD}))):
+            return (untested_library(state.host, why),)
+        return results
+
+    def _outage(self, cluster: Cluster, deadline: float, *, is_reached: bool) -> str:
+        """Return what is wrong with the cluster, if that keeps every library from starting; otherwise nothing.
+
+        Args:
+            is_reached: Whether cloudhsm-cli has just connected from the same host.
+        """
+        if is_reached:
+            return ""
+        if cluster.state not in (ClusterState.ACTIVE, ClusterState.DEGRADED):
+            return f"the cluster is {cluster.state}"
+        if len(self._unhealthy_ids(cluster, deadline)) == len(cluster.active_hsms):
+            return "AWS reports every HSM as unhealthy"
+        return ""
 
     def _with_certificate_findings(
         self,
@@ -259,12 +297,13 @@ class ClientChecks(Service):
         is_connected = connection.level is not FindingLevel.BAD
         if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
             return *findings, connection
-        read = partial(self._certificate_findings, cluster, state, is_connected=is_connected)
+        reported = _with_certificate_fault(findings)
+        may_be_rejected = not is_connected and not _unusable_pair(findings)
+        read = partial(self._certificate_findings, cluster, state, may_be_rejected=may_be_rejected)
         try:
             rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
         except HsmctlError:  # the connection test has said what is known
             return *findings, connection
-        reported = {finding.component for finding in findings if finding.what == ClientAspect.CERTIFICATE}
         rejections = [finding for finding in rejections if finding.component not in reported]
         for rejection in rejections:
             if rejection.component == "cli" and not is_connected:
@@ -273,8 +312,14 @@ class ClientChecks(Service):
                 )
         return *findings, *rejections, connection
 
-    def _certificate_findings(self, cluster: Cluster, state: ClientState, *, is_connected: bool) -> list[ClientFinding]:
-        """Return a finding for each component without a certificate that the cluster needs and accepts."""
+    def _certificate_findings(
+        self, cluster: Cluster, state: ClientState, *, may_be_rejected: bool
+    ) -> list[ClientFinding]:
+        """Return a finding for each component without a certificate that the cluster needs and accepts.
+
+        Args:
+            may_be_rejected: Whether cloudhsm-cli did not connect, and its own files do not explain that.
+        """
         policies = self.use(MtlsPolicies)
         policy = policies.current(cluster)
         if policy is None:  # no host connects, so only a certificate's own faults are known
@@ -287,7 +332,7 @@ class ClientChecks(Service):
         is_enforced = None
         if policy and problems:
             is_enforced = policies.with_enforcement(cluster, policy).is_enforced
-        level = FindingLevel.BAD if is_enforced or not is_connected else FindingLevel.WARN
+        level = FindingLevel.BAD if is_enforced or may_be_rejected else FindingLevel.WARN
         findings = []
         for component, problem in problems.items():
             says = problem
@@ -358,7 +403,8 @@ class ClientChecks(Service):
                 fix = "check that the tunnel is open" if has_tunnel else probe
             if isinstance(error, NotServed):
                 return finding(level=FindingLevel.BAD, says=f"not tried: {error.why}", fix=fix)
-            return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {error.why or error}", fix=fix)
+            why = _unusable_pair(findings) or error.why or str(error)  # cloudhsm-cli itself blames the HSM
+            return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {why}", fix=fix)
         if has_tunnel and connected:
             return finding(level=FindingLevel.OK, says=f"connected to {pluralize(connected, 'HSM')} through the tunnel")
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"
@@ -417,6 +463,17 @@ def cluster_entries(component: Component, cluster_id: str | None = None) -> tupl
 def configured_addresses(component: Component, cluster_id: str | None = None) -> set[str]:
     """Return the addresses in the entries that `cluster_entries` selects."""
     return {address for entry in cluster_entries(component, cluster_id) for address in entry.addresses}
+
+
+def _with_certificate_fault(findings: Sequence[ClientFinding]) -> set[str]:
+    """Return the components for which a fault of the client certificate or its key is reported."""
+    return {finding.component for finding in findings if finding.what == ClientAspect.CERTIFICATE and finding.fix}
+
+
+def _unusable_pair(findings: Sequence[ClientFinding]) -> str:
+    """Return why cloudhsm-cli cannot use its client certificate or key; empty if nothing is known against them."""
+    errors = (finding for finding in findings if finding.component == "cli" and finding.level is FindingLevel.BAD)
+    return next((error.says for error in errors if error.what == ClientAspect.CERTIFICATE), "")
 
 
 def _is_setup_error(finding: ClientFinding) -> bool:

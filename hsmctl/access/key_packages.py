@@ -16,9 +16,11 @@ from functools import partial
 from pathlib import Path
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.library_start import LibraryStarts
 from hsmctl.base.errors import Conflict, DeviceError, HsmctlError, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.polling import Wait
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Runner
@@ -29,7 +31,7 @@ from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.change.rules.uses import Uses, absolute
 from hsmctl.connection import Connection, Service
 from hsmctl.host.io.wheel_files import download_wheels, read_wheels
-from hsmctl.host.rules.client_check import library_beside
+from hsmctl.host.rules.client_check import ClientFinding, library_beside
 from hsmctl.host.rules.wheels import HostPython, WheelSet
 from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import NoPython, install_packages_command
@@ -77,16 +79,19 @@ class KeyPackages(Service):
             )
         }
 
-    def check(self, hosts: Sequence[str], seconds: float, cluster_id: str = "") -> tuple[KeyOperations, ...]:
+    def check(
+        self, hosts: Sequence[str], seconds: float, cluster_id: str = "", starts: Sequence[ClientFinding] = ()
+    ) -> tuple[KeyOperations, ...]:
         """Return for each host whether key operations are possible, asking all hosts in parallel.
 
         Each host's PKCS#11 library is loaded for the cluster, but nobody is logged in.
 
         Args:
             seconds: The time limit for all hosts together.
+            starts: The findings of a check that has just tried to start CloudHSM's library, which is not done again.
         """
         deadline = self.clock.monotonic() + seconds
-        check_host = partial(self._check_host, cluster_id, deadline)
+        check_host = partial(self._check_host, cluster_id, deadline, {start.host: start for start in starts})
         outcomes = dict(fan_out(hosts, check_host, clock=self.clock, deadline=deadline))
         results = []
         for host in hosts:
@@ -137,7 +142,9 @@ class KeyPackages(Service):
             return (self._install_step(host, python, folder),)
         return ()
 
-    def _check_host(self, cluster_id: str, deadline: float, host: str) -> KeyOperations:
+    def _check_host(
+        self, cluster_id: str, deadline: float, starts: Mapping[str, ClientFinding], host: str
+    ) -> KeyOperations:
         try:
             python = self._inspect_python(host)
         except NoPython as error:
@@ -148,8 +155,14 @@ class KeyPackages(Service):
         if python.problem:
             fix = install_packages_command(host) if python.wheel_set else _manual_install_advice(host, python)
             return KeyOperations(host=host, possible=False, says=python.problem, fix=fix)
+        tokens = self._tokens_on(host, cluster_id)
+        if start := starts.get(host):
+            if start.level is FindingLevel.BAD:
+                return KeyOperations(host=host, possible=False, says=start.says, fix=start.fix)
+            started_names = {token.name for token in self.use(LibraryStarts).tokens_on(host, cluster_id)}
+            tokens = [token for token in tokens if token.name not in started_names]
         try:
-            for token in self._tokens_on(host, cluster_id):
+            for token in tokens:
                 self.connection.tokens.load(token, deadline)
         except (Conflict, DeviceError, Unreachable) as error:
             says = f"the PKCS#11 library did not load: {error.why}"
@@ -165,8 +178,7 @@ class KeyPackages(Service):
         entries = [token for token in self.context.tokens if token.host == host]
         if cluster_id:
             entries = [token for token in entries if token.cluster in ("", cluster_id)]
-        implied = Replica(name=host, address=self.connection.libraries.library_address(host), cluster_id=cluster_id)
-        return [entry_replica(entry) for entry in entries] or [implied]
+        return [entry_replica(entry) for entry in entries] or self.use(LibraryStarts).tokens_on(host, cluster_id)
 
     def _inspect_python(self, host: str) -> HostPython:
         """Ask a host about its Python, and whether it has the packages and a PKCS#11 library."""

@@ -19,11 +19,13 @@ from hsmctl.base.command import Blank, Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.evidence import Failed, Grade, Ok
 from hsmctl.base.fanout import fan_out
+from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import and_more
+from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientState, certificate_command
+from hsmctl.host.rules.client_check import ClientAspect, ClientState, certificate_command
 from hsmctl.host.rules.mtls import HostTrust, MtlsPolicy
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.collect import NetCollector
@@ -33,6 +35,7 @@ from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.exposure import Registered, find_exposure
 
 ALLOW_UNREACHABLE = "--allow-unreachable"
+_TLS_ASPECTS = (ClientAspect.CERTIFICATE, ClientAspect.CA, ClientAspect.LIBRARY)
 
 
 class MtlsGuard(Service):
@@ -52,6 +55,7 @@ class MtlsGuard(Service):
 
         Args:
             before: The policy before the change. If it is given, a certificate that it already rejects is no objection.
+                Otherwise a host's programs must also be able to start, since only that proves their certificates.
         """
         policies = self.use(MtlsPolicies)
 
@@ -60,7 +64,9 @@ class MtlsGuard(Service):
             if self.use(ClientChecks).other_served_clusters(cluster, state):
                 return HostTrust(host=host)
             trust = policies.judge_certificates(state, cluster.cluster_id, new_policy.anchors)
-            if before and trust.problems:
+            if before is None:
+                return self._with_failed_starts(cluster, state, trust)
+            if trust.problems:
                 earlier_problems = policies.judge_certificates(state, cluster.cluster_id, before.anchors).problems
                 new_problems = {name: why for name, why in trust.problems.items() if name not in earlier_problems}
                 return replace(trust, problems=new_problems)
@@ -86,7 +92,23 @@ class MtlsGuard(Service):
             fix = "find out why it cannot be read: " + Command("client check", cluster=cluster.cluster_id)
             checks = tuple(replace(check, holds=False, fix=fix) if check.unknown else check for check in checks)
         unreadable = [HostTrust(host=host, unread="hsmctl has no login there") for host in without_login]
-        return (*map(allow_unreachable_waiver, checks), *_connectivity_preconditions(unreadable, strict_policy))
+        notes = (*_connectivity_preconditions(unreadable, strict_policy), *_untested_preconditions(trusts))
+        return (*map(allow_unreachable_waiver, checks), *notes)
+
+    def _with_failed_starts(self, cluster: Cluster, state: ClientState, trust: HostTrust) -> HostTrust:
+        """Add the components that cannot use their key, certificate or CA file, and a library that does not start."""
+        checks = self.use(ClientChecks)
+        findings = checks.configuration_findings(cluster, state)
+        if not trust.problems:
+            findings += checks.library_findings(cluster, state, findings, end_of_limit(self.clock))
+        errors = [finding for finding in findings if finding.level is FindingLevel.BAD and finding.what in _TLS_ASPECTS]
+        errors = [error for error in errors if error.component not in trust.problems]
+        return replace(
+            trust,
+            problems={**trust.problems, **{error.component: error.says for error in errors}},
+            fix=errors[0].fix if errors and not trust.problems else "",
+            untested=next((finding.says for finding in findings if finding.is_untested), ""),
+        )
 
     def check_sources(self, cluster: Cluster) -> Precondition:
         """Check that the network lets only registered clients reach the HSMs; any other may lack a certificate."""
@@ -223,6 +245,13 @@ def allow_unreachable_waiver(check: Precondition) -> Precondition:
     return replace(check, waiver=ALLOW_UNREACHABLE, fix=check.fix + ", or " + waive(ALLOW_UNREACHABLE, "add"))
 
 
+def _untested_preconditions(trusts: Sequence[HostTrust]) -> Iterator[Precondition]:
+    """Name the hosts that pass, but on which something could not be tested. That refuses nothing."""
+    if notes := {trust.host: trust.untested for trust in trusts if trust.untested and not trust.problems}:
+        why = "; ".join(f"{host}: {note}" for host, note in notes.items())
+        yield Precondition(what=f"applications on {', '.join(notes)} can start", holds=True, unknown=True, why=why)
+
+
 def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy | None) -> tuple[Precondition, ...]:
     """Return a failed precondition for the hosts that would be cut off, and one for those in doubt.
 
@@ -260,7 +289,7 @@ def _connectivity_preconditions(trusts: Sequence[HostTrust], policy: MtlsPolicy 
                 grade=Grade.INFERRED,
                 why="; ".join(f"{trust.host}: {trust.reason}" for trust in cut_off),
                 inputs={"hosts": " ".join(trust.host for trust in cut_off)},
-                fix="first set a certificate: " + certificate_command(cut_off[0].host),
+                fix=cut_off[0].fix or "first set a certificate: " + certificate_command(cut_off[0].host),
             )
         )
     if doubts:

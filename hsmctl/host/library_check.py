@@ -29,7 +29,7 @@ from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import deadline_for_answer, end_of_limit
 from hsmctl.host.host_choice import HostSearch
-from hsmctl.host.io.host_files import HostFiles, parse_configuration
+from hsmctl.host.io.host_files import WITHOUT_KEYS, HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration, library_beside
 from hsmctl.host.rules.probe import LOCAL
@@ -50,11 +50,11 @@ _CONFIG_VARIABLE = "CLOUDHSM_CONFIG_FILENAME"
 _READ = (
     "sh",
     "-c",
-    """IFS= read -r own; IFS= read -r folder; IFS= read -r library
+    f"""IFS= read -r own; IFS= read -r folder; IFS= read -r library
 test -e "$library" && printf installed; printf '\\0'
 cat -- "$folder/cloudhsm-cli.cfg" 2>/dev/null; printf '\\0'
-tr -d '\\000' 2>/dev/null <"$folder/customerCA.crt"; printf '\\0'
-cat -- "${own:-${CLOUDHSM_CONFIG_FILENAME:-$folder/cloudhsm-pkcs11.cfg}}"
+{WITHOUT_KEYS} 2>/dev/null <"$folder/customerCA.crt" | tr -d '\\000'; printf '\\0'
+cat -- "${{own:-${{CLOUDHSM_CONFIG_FILENAME:-$folder/cloudhsm-pkcs11.cfg}}}}"
 """,
 )
 """Prints four parts, separated by NUL: `installed`, cloudhsm-cli.cfg, the CA file, the library's configuration. The
@@ -63,6 +63,10 @@ _VALID_SECONDS = 10.0
 """How long a passed check is cached. A command logs in often, but a host can change while the UI runs."""
 _NO_FILE = "run configure-pkcs11 there, or check config_folder of this client"
 _NO_LIBRARY = "install AWS's package cloudhsm-pkcs11 there, or correct the setting module"
+
+
+class LibraryNotFound(Unreachable):
+    """The host has no file at the path of a token's library."""
 
 
 class _Installation(NamedTuple):
@@ -122,7 +126,7 @@ class LibraryCheck:
             cluster = self._check_configuration(replica, installation, installation.configuration, deadline)
         elif is_cloudhsm_library(module.path):  # another library, such as a proxy, needs no such file
             if not installation.has_library and "/" in module.path:
-                raise Unreachable(f"cannot load {module.path}", f"{host} has no such file", _NO_LIBRARY)
+                raise LibraryNotFound(f"cannot load {module.path}", f"{host} has no such file", _NO_LIBRARY)
             what = f"cannot tell which cluster the library on {host} serves"
             raise Unreachable(what, installation.why_unread, _NO_FILE)
         return self._cache_setup(replica, installation, cluster)

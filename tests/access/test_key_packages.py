@@ -98,9 +98,9 @@ def test_a_python_without_pinned_wheels_gets_its_own_pip_command(world, tmp_path
 def test_key_operations_are_possible_only_where_the_library_has_loaded(world):
     world.clients.host_python = STOCK_PYTHON
     world.tokens.errors["app1"] = Unreachable("no answer from app1", "invalid ELF header")
-    lines = hsmctl(world, "client", "check").out.splitlines()
+    lines = hsmctl(world, "client", "check", "-o", "wide").out.splitlines()
     assert "Key operations are possible on app2" in lines
-    assert "Key operations are not possible on app1: the PKCS#11 library did not load: invalid ELF header" in lines
+    assert any(line.endswith("the PKCS#11 library does not start: invalid ELF header") for line in lines)
 
 
 def test_packages_that_cannot_be_loaded_lead_to_fapolicyd(world, tmp_path):

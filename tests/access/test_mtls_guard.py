@@ -19,8 +19,9 @@ from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry
-from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
+from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, TlsPair
 from hsmctl.host.rules.mtls import MtlsPolicy
+from hsmctl.token.rules.agent_host import NoPython
 
 OLD_CA = certificates.root("old", NOW)
 NEW_CA = certificates.root("new", NOW)
@@ -379,3 +380,26 @@ def test_cluster_up_is_not_refused_for_a_host_that_keeps_both_its_clusters(world
     world.clients.inspect = inspect_with_second_cluster
     ran = world.run("cluster", "up", CLUSTER, "--hsms", "4", "--dry-run")
     assert ran.code == ExitCode.OK, ran.out
+
+
+def test_enforcing_is_refused_for_a_host_whose_library_does_not_start(world):
+    world.tokens.errors["app3"] = Unreachable("no answer from app3", "invalid ELF header")
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.CONFLICT
+    assert "app3: the PKCS#11 library does not start: invalid ELF header" in ran.out
+    assert world.run(*ENFORCE, "--allow-unreachable", "it is retired").code == ExitCode.OK
+
+
+def test_enforcing_is_refused_for_a_host_with_an_unusable_key(world):
+    inspect = world.clients.inspect
+    world.clients.inspect = lambda host: replace(inspect(host), unusable={TlsPair("/old.pem", ""): "/k is empty"})
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.CONFLICT
+    assert "app3: /k is empty (cli, pkcs11)" in ran.out
+
+
+def test_enforcing_names_a_host_whose_library_cannot_be_tested(world):
+    world.tokens.errors["app3"] = NoPython("Python on app3 is missing", "it has no python3")
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.OK
+    assert "app3: not tested whether the PKCS#11 library starts" in ran.out

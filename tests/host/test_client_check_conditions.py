@@ -77,4 +77,4 @@ def test_only_the_key_of_cloudhsm_cli_must_be_readable_for_the_login(name, expec
     state = ClientState(host="app1", components=(component,), ca_files={}, time=NOW, unreadable=frozenset({"/key"}))
     cluster = ExpectedClient(cluster_id=CLUSTER, hsm_type="hsm2m.medium", hsms=three_hsms().hsms, trusted={})
     findings = check_client(state, cluster, NOW)
-    assert [finding.says for finding in findings if finding.what == "client certificate"] == expected
+    assert [finding.says for finding in findings if finding.what == "client certificate" and finding.fix] == expected

@@ -12,6 +12,7 @@ from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
+from hsmctl.access.library_start import was_library_tried
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
@@ -97,6 +98,8 @@ class ClientCheck:
     """For each host that was read. Applications do not need them, so they count only in a context without AWS."""
     pending: tuple[str, ...] = ()
     """The hosts that were judged only in part, because an operation is changing the HSMs."""
+    untested: tuple[ClientFindingRow, ...] = ()
+    """The findings that only say what hsmctl could not test. No exit code depends on them."""
 
 
 @verb("list", "hsmctl -c prod client list", "hsmctl --lab client list -o json")
@@ -113,11 +116,12 @@ def list_clients(session: Session, only_cluster: str | None) -> int:
 @_cluster_option
 @timeout_option()
 def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
-    """Check the CloudHSM client on client hosts: its configuration, and whether cloudhsm-cli connects.
+    """Check the CloudHSM client on client hosts: its configuration, and whether its programs connect.
 
-    Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate,
-    availability check, retry mode, file modes. Nobody is logged in. Exit 1 if something is wrong, 6 if a host could not
-    be read. It also loads the PKCS#11 library, to say whether hsmctl's key operations are possible on each host.
+    Each component of SDK 5 has its own configuration, so each one is checked: addresses, CA, client certificate
+    and key, availability check, retry mode, file modes. Then cloudhsm-cli and the PKCS#11 library are started; nobody
+    is logged in. Exit 1 if something is wrong, 6 if a host could not be read. It also says whether hsmctl's key
+    operations are possible on each host.
 
     For the network path to the HSMs use `net explain`.
     """
@@ -128,7 +132,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
     target = _select_cluster(session, cluster)
     rows: list[ClientFindingRow] = []
     checked_subjects: set[Subject] = set()
-    pending_hosts = []
+    findings: list[ClientFinding] = []
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, seconds_left())
     for name, outcome in connection.use(ClientChecks).check(target, names, seconds=seconds, connect=True):
@@ -138,8 +142,9 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
             # These aspects of the host are reported here, so `other_findings` omits stored problems about them.
             checked_subjects |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
             rows += map(_finding_row, outcome.value)
-            if any(finding.is_pending for finding in outcome.value):
-                pending_hosts.append(name)
+            findings += outcome.value
+    findings.sort(key=lambda finding: names.index(finding.host))
+    starts = tuple(filter(was_library_tried, findings))
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
     read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked_subjects]
     document = ClientCheck(
@@ -147,9 +152,12 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         hosts=len(names),
         unreachable=len(names) - len(read_hosts),
         findings=sorted_rows,
-        pending=tuple(sorted(pending_hosts, key=names.index)),
+        pending=tuple(dict.fromkeys(finding.host for finding in findings if finding.is_pending)),
+        untested=tuple(_finding_row(finding) for finding in findings if finding.is_untested),
         sync_check=other_findings(session, target, checked_subjects),
-        key_operations=connection.use(KeyPackages).check(read_hosts, max(1.0, seconds_left()), target.cluster_id),
+        key_operations=connection.use(KeyPackages).check(
+            read_hosts, max(1.0, seconds_left()), target.cluster_id, starts
+        ),
     )
     return session.show(CHECK, document, region=target.region, code=_exit_code(document))
 
@@ -491,6 +499,8 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     if document.pending:
         yield f"Checked {list_names(document.pending)} only in part, because an operation is changing the HSMs"
     failing_hosts = {row.host for row in document.findings if row.level == FindingLevel.BAD}
+    if not page.wide:
+        yield from _untested_lines([row for row in document.untested if row.host not in failing_hosts])
     doubtful_hosts = failing_hosts.union(document.pending)
     key_operations = [result for result in document.key_operations if result.host not in doubtful_hosts]
     if failing_hosts and not page.wide:
@@ -498,6 +508,12 @@ def _check_lines(document: ClientCheck, page: Page) -> Iterator[str]:
     yield from _key_operations_lines(key_operations)
     if document.sync_check:
         yield document.sync_check
+
+
+def _untested_lines(rows: Sequence[ClientFindingRow]) -> Iterator[str]:
+    """Yield one note for the hosts on which the same thing could not be tested."""
+    for says in dict.fromkeys(row.says for row in rows):
+        yield f"On {list_names(list(dict.fromkeys(row.host for row in rows if row.says == says)))}, {says}"
 
 
 def _key_operations_lines(results: Sequence[KeyOperations]) -> Iterator[str]:

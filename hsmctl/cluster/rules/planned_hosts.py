@@ -8,13 +8,14 @@ from dataclasses import replace
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.findings import FindingLevel
 from hsmctl.cluster.rules.planned_change import PlannedChange
-from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, ClientState
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, ClientState, expected_addresses
 from hsmctl.host.rules.serving import hsm_addresses
 
 
 def may_be_planned(finding: ClientFinding) -> bool:
     """Return whether a finding is a fault of a kind that a change of HSMs can cause."""
-    return finding.level is not FindingLevel.OK and finding.what in (ClientAspect.ADDRESSES, ClientAspect.AVAILABILITY)
+    aspects = (ClientAspect.ADDRESSES, ClientAspect.AVAILABILITY, ClientAspect.LIBRARY)
+    return finding.level is not FindingLevel.OK and finding.what in aspects
 
 
 def with_planned_change(
@@ -28,7 +29,9 @@ def with_planned_change(
             continue
         aspects = [ClientAspect.ADDRESSES]
         if planned.suspends_service(cluster):
-            aspects.append(ClientAspect.AVAILABILITY)
+            aspects += (ClientAspect.AVAILABILITY, ClientAspect.LIBRARY)
+        if set(expected_addresses(cluster.active_hsms, entry.addresses)).isdisjoint(entry.addresses):
+            aspects.append(ClientAspect.LIBRARY)
         if hsm_addresses(cluster).isdisjoint(entry.addresses):  # it is still to be set up
             aspects += (ClientAspect.CONNECTION, ClientAspect.CA)
         explained.update((component.name, aspect) for aspect in aspects)

@@ -486,7 +486,7 @@ class CliConsole:
         error that says so.
         """
         try:
-            text, self._default_ca = self._files.read_with_optional(self._config, self._default_ca_path)
+            text, self._default_ca = self._files.read_with_ca(self._config, self._default_ca_path)
         except Conflict:
             if not self._has_custom_config:
                 check_no_sdk3(self._files, self.host, self._config.rpartition("/")[0])

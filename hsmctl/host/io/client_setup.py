@@ -12,7 +12,7 @@ import json
 import platform
 import re
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -29,7 +29,8 @@ from hsmctl.base.time_limit import SILENCE_SECONDS, deadline_for_answer
 from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration
-from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster
+from hsmctl.host.io.tls_files import EXAMINE, examine_pair, with_tls_faults
+from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster, TlsFault, TlsPair
 from hsmctl.host.rules.probe import LOCAL, PORTS
 from hsmctl.host.rules.sudo import sudo_fix
 from hsmctl.host.rules.wheels import HostPython
@@ -69,18 +70,6 @@ printf 'cli %s\\netc %s\\n' "$cli" "$etc"
 _CONFIGURE = ("sh", "-c", 'set -f; umask 022; IFS= read -r tool && IFS= read -r words && exec "$tool" $words')
 """Reads the path of a configure tool and a line of options, and runs the tool without expanding wildcards."""
 _PROTECT = ("sh", "-c", 'IFS= read -r path && chmod go-w -- "$path"')
-_CHECK_READABLE = ("sh", "-c", 'IFS= read -r path; LC_ALL=C ls -dL -- "$path" && test -r "$path"')
-_CHECK_KEY = (
-    "sh",
-    "-c",
-    'IFS= read -r path; IFS= read -r cert; test -r "$path" || exit 3; ! grep -q ENCRYPTED -- "$path" || exit 1; '
-    'own=$(openssl pkey -pubout -in "$path") && certified=$(openssl x509 -noout -pubkey -in "$cert") || exit 0; '
-    'test "$own" = "$certified" || exit 4',
-)
-"""Reads the paths of a private key and of its certificate. Exits with 1 if the key is encrypted, 3 if it cannot be
-read, and 4 if it does not match."""
-_KEY_PROBLEMS = {3: "it is missing, or this user cannot read it", 4: "it is not the key of the certificate"}
-"""Messages by the exit status of `_CHECK_KEY`. Without openssl, the key is not compared with its certificate."""
 _OPTIONS = frozenset(
     {"-a", "--client-cert-hsm-tls-file", "--client-key-hsm-tls-file", "--default-retry-mode"}
     | {"--cluster-id", "--region", "--hsm-ca-cert"}
@@ -153,18 +142,19 @@ class HostClients:
                     "install cloudhsm-cli there (hsmctl help client-hosts), or check config_folder of this client",
                 )
             locked = _keyword_value(lines, "locked")
-            missing, unreadable = _faulty_files(files, _certificate_files(components))
-            return ClientState(
+            ca_files = {path: _read_ca(files, path) for path in _ca_files(components)}
+            state = ClientState(
                 host=host,
                 components=components,
-                ca_files={path: _read_or_empty(files, path) for path in _ca_files(components)},
+                ca_files={path: pem or "" for path, pem in ca_files.items()},
                 ca_links=follow_links(files, _ca_files(components)),
                 time=_host_time(lines),
                 locked=locked,
                 unlock=sudo_fix(locked) if entry.sudo else allow_sudo(host),
-                missing=missing,
-                unreadable=unreadable,
+                unreadable=frozenset(path for path, pem in ca_files.items() if pem is None),
             )
+            pairs = {pair for cluster in _configured_clusters(components) for pair in cluster.tls_pairs}
+            return with_tls_faults(files, state, pairs)
 
     def python(self, host: str, libraries: Sequence[str], wheels: Sequence[bytes] = ()) -> HostPython:
         """Describe the Python in which the host would run hsmctl's PKCS#11 agent for key operations.
@@ -194,9 +184,9 @@ class HostClients:
         return paths.get("cli", ""), paths.get("etc", "")
 
     def read(self, host: str, path: str) -> str:
-        """Read a file that a configuration names."""
+        """Read the certificates in a file that a configuration names. A key beside them stays on the host."""
         with self._clients.connect(host) as (_, files, _):
-            return files.read(path)
+            return files.read_certificates(path)
 
     def configure(self, host: str, component: str, options: Sequence[str]) -> None:
         """Run the configure tool of a component with these options.
@@ -248,12 +238,11 @@ class HostClients:
                 (user guide, getting-started-setup-mtls).
         """
         with self._clients.connect(host) as (_, files, entry):
-            status = files.run(_as_root(entry, _CHECK_KEY), f"{path}\n{certificate_path}\n".encode()).status
-        if status:
-            why = _KEY_PROBLEMS.get(status, "it has a passphrase")
+            fault = examine_pair(files, TlsPair(certificate_path, path), _as_root(entry, EXAMINE)).key
+        if fault and fault is not TlsFault.UNCOMPARED:
             raise Conflict(
                 f"{host}: {path}",
-                why,
+                f"it {fault.says('private key') or 'is missing, or this user cannot read it'}",
                 "the client needs its certificate's key without a passphrase, with file mode 0600",
             )
 
@@ -365,27 +354,14 @@ def follow_links(files: HostFiles, paths: Sequence[str]) -> dict[str, tuple[str,
     return {path: tuple(line.split("\t")[:-1]) for path, line in zip(paths, lines, strict=False)}
 
 
-def _certificate_files(components: Sequence[Component]) -> set[str]:
-    clusters = _configured_clusters(components)
-    return {path for cluster in clusters for path in (cluster.client_certificate, cluster.client_key) if path}
-
-
-def _faulty_files(files: HostFiles, paths: Iterable[str]) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the files that are missing, and those that the login cannot read.
-
-    A file in an inaccessible folder counts as unreadable, because it may exist.
-    """
-    runs = {path: files.run(_CHECK_READABLE, f"{path}\n".encode()) for path in paths}
-    missing = frozenset(path for path, run in runs.items() if b"No such file" in run.stderr)
-    return missing, frozenset(path for path, run in runs.items() if run.status) - missing
-
-
-def _read_or_empty(files: HostFiles, path: str) -> str:
-    """Return the content of a file; empty if it cannot be read, which becomes a finding."""
+def _read_ca(files: HostFiles, path: str) -> str | None:
+    """Return the content of a CA file; empty if there is none, and None if the login may not read it."""
     try:
-        return files.read(path)
-    except (Conflict, Denied):
+        return files.read_ca(path)
+    except Conflict:
         return ""
+    except Denied:
+        return None
 
 
 def _host_time(lines: Sequence[Sequence[str]]) -> datetime:

@@ -19,13 +19,21 @@ from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import answer_timeout
 from hsmctl.base.typed_json import read_member
 from hsmctl.host.client_host import ClientHost, CommandResult
-from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration
+from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration, TlsPair
 
 _READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
-_READ_WITH_OPTIONAL = (
+WITHOUT_KEYS = "LC_ALL=C sed '/-----BEGIN .*PRIVATE KEY-----/,/-----END /{/-----/!s/./A/g;}'"
+"""A filter for a CA file. It blanks out a private key that somebody has put there, but leaves its outline."""
+_READ_CA = ("sh", "-c", f'IFS= read -r path && {WITHOUT_KEYS} -- "$path"')
+_READ_CERTIFICATES = (
     "sh",
     "-c",
-    '''IFS= read -r path; IFS= read -r other; tr -d '\\000' 2>/dev/null <"$other"; printf '\\0'
+    """IFS= read -r path && LC_ALL=C sed -n -- '/-----BEGIN .*CERTIFICATE-----/,/-----/p' "$path\"""",
+)
+_READ_WITH_CA = (
+    "sh",
+    "-c",
+    f'''IFS= read -r path; IFS= read -r ca; {WITHOUT_KEYS} 2>/dev/null <"$ca" | tr -d '\\000'; printf '\\0'
 LC_ALL=C cat -- "$path"''',
 )
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
@@ -53,10 +61,18 @@ class HostFiles:
         """
         return self._output(_READ, path)
 
-    def read_with_optional(self, path: str, optional_path: str) -> tuple[str, str]:
-        """Read a text file, and in the same round trip a second one, which is empty if it cannot be read."""
-        optional_text, _, text = self._output(_READ_WITH_OPTIONAL, path, optional_path).partition("\0")
-        return text, optional_text
+    def read_ca(self, path: str) -> str:
+        """Read a CA file, without the content of any private key in it. Raises as `read` does."""
+        return self._output(_READ_CA, path)
+
+    def read_certificates(self, path: str) -> str:
+        """Read only the certificates in a PEM file, which may also hold their key. Raises as `read` does."""
+        return self._output(_READ_CERTIFICATES, path)
+
+    def read_with_ca(self, path: str, ca_path: str) -> tuple[str, str]:
+        """Read a text file, and in the same round trip a CA file, which is empty if it cannot be read."""
+        ca, _, text = self._output(_READ_WITH_CA, path, ca_path).partition("\0")
+        return text, ca
 
     def _output(self, command: tuple[str, ...], path: str, *other_paths: str) -> str:
         run = self.run(command, "".join(f"{line}\n" for line in (path, *other_paths)).encode())
@@ -163,6 +179,7 @@ def _parse_cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
         certificate_storage=bool(options.get("enable_certificate_storage")),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),
         client_key=str(raw.get("client_key_hsm_tls_path", "")),
+        older_pair=TlsPair(str(raw.get("client_cert_path") or ""), str(raw.get("client_key_path") or "")),
     )
 
 

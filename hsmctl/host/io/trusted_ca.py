@@ -23,7 +23,7 @@ def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluste
     entry = configuration.entry_for(cluster_id)
     if entry is not None and entry.ca_file:
         with suppress(Conflict, Denied):
-            return files.read(entry.ca_file)
+            return files.read_ca(entry.ca_file)
     return ""
 
 

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from enum import StrEnum
+from functools import partial
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
@@ -55,6 +57,10 @@ UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 """The address in a configuration before the configure tool has run."""
 CLI_FOLDER = "/opt/cloudhsm/etc"
 CLI = "/opt/cloudhsm/bin/cloudhsm-cli"
+LIBRARY = "pkcs11"
+"""The component that is the PKCS#11 library."""
+NOT_STARTED = "the PKCS#11 library does not start"
+"""How the finding about a failed start begins. Only its sentence is stored, which is recognized by these words."""
 LEAST_CA_LIFE = timedelta(days=180)
 """A CA certificate that expires sooner than this causes a warning."""
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
@@ -85,7 +91,50 @@ class ClientAspect(StrEnum):
     CERTIFICATE = "client certificate"
     CERTIFICATE_EXPIRY = "certificate expiry"
     CONNECTION = "connection"
+    LIBRARY = "library"
+    """Whether the PKCS#11 library starts."""
     KEY_OPERATIONS = "key operations"
+
+
+_NEEDED_TO_START = frozenset(
+    {ClientAspect.VERSION, ClientAspect.CONFIGURATION, ClientAspect.OTHER_CLUSTER, ClientAspect.ADDRESSES}
+    | {ClientAspect.PORT, ClientAspect.CA, ClientAspect.CA_PATH, ClientAspect.CERTIFICATE}
+)
+
+
+class TlsPair(NamedTuple):
+    """The paths of a client certificate and of its private key; empty for one that is not configured."""
+
+    certificate: str
+    key: str
+
+
+_NO_PAIR = TlsPair("", "")
+
+
+class TlsFault(StrEnum):
+    """What a host has found of a client certificate or its key, other than that it is in order."""
+
+    MISSING = "missing"
+    UNREADABLE = "unreadable"
+    """The login cannot read it. An application's user may."""
+    UNCOMPARED = "uncompared"
+    """The host has no openssl that reads either file."""
+    FOLDER = "folder"
+    EMPTY = "empty"
+    DAMAGED = "damaged"
+    ENCRYPTED = "encrypted"
+    OTHER_KEY = "other"
+
+    def says(self, kind: str) -> str:
+        """Return why a file cannot be used, worded to follow its path; empty if that is not known of its content."""
+        return {
+            TlsFault.FOLDER: "is a folder",
+            TlsFault.EMPTY: "is empty",
+            TlsFault.DAMAGED: f"is not a {kind} in PEM",
+            TlsFault.ENCRYPTED: "has a passphrase",
+            TlsFault.OTHER_KEY: "is not the key of the certificate",
+        }.get(self, "")
 
 
 class DamagedConfiguration(Conflict):
@@ -114,6 +163,13 @@ class ConfiguredCluster:
     certificate_storage: bool = False
     client_certificate: str = ""
     client_key: str = ""
+    older_pair: TlsPair = _NO_PAIR
+    """The settings client_cert_path and client_key_path, for the outer of the two TLS layers."""
+
+    @property
+    def tls_pairs(self) -> tuple[TlsPair, ...]:
+        """The pairs of which a file is configured."""
+        return tuple(filter(any, (TlsPair(self.client_certificate, self.client_key), self.older_pair)))
 
     @property
     def tunnel(self) -> str:
@@ -190,7 +246,11 @@ class ClientState:
     missing: frozenset[str] = frozenset()
     """The client certificates and keys that a configuration names and that do not exist."""
     unreadable: frozenset[str] = frozenset()
-    """The configured client certificates and keys that the login cannot read, although they may exist."""
+    """The configured client certificates, keys and CA files that the login cannot read, although they may exist."""
+    unusable: Mapping[TlsPair, str] = field(default_factory=dict)
+    """Why no user could connect with a configured pair, such as that the key is another certificate's."""
+    uncompared: frozenset[TlsPair] = frozenset()
+    """The pairs that look right, but for which the host has no openssl to compare them."""
 
     @property
     def has_tunnel(self) -> bool:
@@ -212,6 +272,19 @@ class ClientFinding(Finding):
     """The HSMs whose failure explains why the host is not connected to all."""
     is_pending: bool = False
     """Whether it was not judged, because a running operation explains it. Its level is OK."""
+    is_untested: bool = False
+    """Whether it only notes what hsmctl could not test. Its level is OK, so that no exit code depends on it."""
+
+
+def untested(host: str, component: str, what: ClientAspect, question: str, why: str) -> ClientFinding:
+    """Return the note that a question, such as "whether it starts", could not be answered."""
+    says = f"not tested {question}: {why}"
+    return ClientFinding(host=host, component=component, what=what, level=FindingLevel.OK, says=says, is_untested=True)
+
+
+def keeps_from_starting(finding: ClientFinding) -> bool:
+    """Return whether a finding is an error in a component's set-up with which it cannot connect."""
+    return finding.level is FindingLevel.BAD and finding.what in _NEEDED_TO_START
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -264,6 +337,8 @@ def check_client(state: ClientState, expected: ExpectedClient, now: datetime) ->
 
 
 def _finding(host: str, component: str, check: Finding, version: str = "") -> ClientFinding:
+    if isinstance(check, ClientFinding):
+        return replace(check, version=version)
     fix = "" if check.level is FindingLevel.OK else check.fix
     aspect = ClientAspect(check.what)
     return ClientFinding(
@@ -303,35 +378,52 @@ def _check_component(
         fix = install_ca if component.takes_paths else f"make hsm_ca_file an absolute path in {component.path}"
         level = FindingLevel.WARN if entry.ca_file in expected.trusted else FindingLevel.BAD
         yield Finding(ClientAspect.CA_PATH, level, _RELATIVE.format(entry.ca_file), fix)
+    elif entry.ca_file in state.unreadable and component.name != "cli":
+        why = f"the login cannot read {entry.ca_file}"
+        yield untested(state.host, component.name, ClientAspect.CA, "whether the CA is the cluster's", why)
+    elif entry.ca_file in state.unreadable:
+        yield Finding(ClientAspect.CA, FindingLevel.BAD, f"the login cannot read {entry.ca_file}", install_ca)
     else:
         yield Finding(ClientAspect.CA, *_check_ca(entry, now, expected.trusted), install_ca)
     yield _check_availability_setting(component, entry, expected)
     yield Finding(ClientAspect.RETRY_MODE, _warn_unless(retry == "standard"), retry, "--default-retry-mode standard")
     yield _check_file_mode(component)
-    yield from _check_client_certificate(state, component, entry, configure)
+    pair_findings = [
+        finding for pair in entry.tls_pairs for finding in _check_tls_pair(state, component, entry, pair, configure)
+    ]
+    yield from sorted(pair_findings, key=lambda finding: finding.level.rank)[:1]
 
 
-def _check_client_certificate(
-    state: ClientState, component: Component, entry: ConfiguredCluster, configure: str
+def _check_tls_pair(
+    state: ClientState, component: Component, entry: ConfiguredCluster, pair: TlsPair, configure: str
 ) -> Iterator[Finding]:
-    """Check the files for mutual TLS. Only cloudhsm-cli runs as the login; applications have users of their own."""
-    paths = (entry.client_certificate, entry.client_key)
-    missing_files = [path for path in paths if path in state.missing]
-    unreadable_files = [path for path in paths if path in state.unreadable]
-    if relative_path := next(filter(is_relative, paths), None):
-        fix = "give absolute paths: " + certificate_command(state.host) if component.own_tool else configure
+    """Check a certificate and its key. Only cloudhsm-cli runs as the login; applications have users of their own."""
+    missing_files = [path for path in dict.fromkeys(pair) if path in state.missing]
+    unreadable_files = ", ".join(path for path in dict.fromkeys(pair) if path in state.unreadable)
+    set_paths = certificate_command(state.host) if component.own_tool else configure
+    if pair != (entry.client_certificate, entry.client_key):
+        set_paths = f"edit client_cert_path and client_key_path in {component.path}"
+    error = partial(Finding, ClientAspect.CERTIFICATE, FindingLevel.BAD)
+    note = partial(
+        untested, state.host, component.name, ClientAspect.CERTIFICATE, "whether the key fits its certificate"
+    )
+    if pair in state.unusable and not missing_files:
+        yield error(state.unusable[pair], "put the right files there, or set other paths: " + set_paths)
+    elif relative_path := next(filter(is_relative, pair), None):
         level = FindingLevel.BAD if missing_files else FindingLevel.WARN
+        fix = "give absolute paths: " + set_paths
         yield Finding(ClientAspect.CERTIFICATE, level, _RELATIVE.format(relative_path), fix)
     elif missing_files:
-        fix = configure
-        if component.own_tool:
-            fix = "put the files there, or set other paths: " + certificate_command(state.host)
-        yield Finding(ClientAspect.CERTIFICATE, FindingLevel.BAD, f"no such file: {', '.join(missing_files)}", fix)
+        yield error(
+            f"no such file: {', '.join(missing_files)}", "put the files there, or set other paths: " + set_paths
+        )
     elif unreadable_files and component.name == "cli":
         fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
-        yield Finding(
-            ClientAspect.CERTIFICATE, FindingLevel.BAD, f"the login cannot read {', '.join(unreadable_files)}", fix
-        )
+        yield error(f"the login cannot read {unreadable_files}", fix)
+    elif unreadable_files:
+        yield note(f"the login cannot read {unreadable_files}")
+    elif pair in state.uncompared:
+        yield note("openssl is not installed, or reads neither file")
 
 
 def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:

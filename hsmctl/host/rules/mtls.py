@@ -86,6 +86,10 @@ class HostTrust:
     """For each SDK component without a certificate that the anchors accept, the reason."""
     unread: str = ""
     """Why a certificate of the host could not be read."""
+    untested: str = ""
+    """What else could not be tested, such as a key that only an application's user can read."""
+    fix: str = ""
+    """The next step, if the problems need another one than a new certificate."""
 
     @property
     def lacks_only_certificates(self) -> bool:

@@ -160,6 +160,8 @@ def _parse_cluster(entry: Mapping[str, Any]) -> SdkClusterEntry:
     for server in enabled:
         if server["hostname"] == UNCONFIGURED:
             raise SetupError(f"Config key hostname has invalid value {UNCONFIGURED}")
+    for older_setting in ("client_cert_path", "client_key_path"):
+        _referenced_file(entry, older_setting)
     options = entry.get("options", {})
     return SdkClusterEntry(
         cluster_id=entry.get("cluster_id"),

@@ -1,0 +1,143 @@
+"""A library that cannot start is the host's fault, unless the cluster explains it or hsmctl cannot test it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS, World
+
+from hsmctl.aws.cluster import ClusterState
+from hsmctl.base.errors import Denied, ExitCode, TimedOut, Unreachable
+from hsmctl.host.library_check import LibraryNotFound
+from hsmctl.host.rules.client_check import TlsPair
+from hsmctl.host.rules.skipped_hosts import HostDown
+from hsmctl.token.rules.agent_host import NoPython
+from hsmctl.token.rules.library_setup import NotInitialized
+
+FAILURE = NotInitialized("could not use app1", "C_Initialize failed", ckr="CKR_GENERAL_ERROR")
+NO_PYTHON = NoPython("Python on app1 is missing", "it has no python3")
+SAYS = "the PKCS#11 library does not start: C_Initialize failed"
+
+
+@pytest.fixture
+def world() -> World:
+    world = World()
+    world.tokens.errors["app1"] = FAILURE
+    return world
+
+
+def change_state(world, **changes):
+    inspect = world.clients.inspect
+    world.clients.inspect = lambda host: replace(inspect(host), **changes)
+
+
+def library_row(world):
+    findings = json.loads(hsmctl(world, "client", "check", "app1", "-o", "json").out)["data"]["findings"]
+    return next((row["level"], row["says"]) for row in findings if row["what"] == "library")
+
+
+@pytest.mark.parametrize(
+    "error",
+    [FAILURE, Unreachable("no answer from app1", "Segmentation fault"), TimedOut("no answer", "silent for 30 s")],
+    ids=["refuses", "crashes", "hangs"],
+)
+def test_a_library_that_does_not_start_fails_the_check(world, error):
+    world.tokens.errors["app1"] = error
+    assert hsmctl(world, "client", "check", "app1").code == ExitCode.NO
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        NO_PYTHON,
+        LibraryNotFound("cannot load it", "app1 has no such file"),
+        HostDown("app1", "the connection was lost"),
+        Denied("app1", "the SSH key was refused"),
+        NotInitialized("could not use app1", "cloudhsm-pkcs11.log: Permission denied"),
+    ],
+    ids=lambda error: error.why,
+)
+def test_what_cannot_be_tested_is_a_note(world, error):
+    world.tokens.errors["app1"] = error
+    ran = hsmctl(world, "client", "check", "app1")
+    assert ran.code == ExitCode.OK
+    assert f"On app1, not tested whether the PKCS#11 library starts: {error.why}" in ran.out.splitlines()
+
+
+def test_a_start_that_the_time_limit_has_ended_is_a_note(world):
+    def use_all_the_time(_, deadline):
+        world.clock.sleep(deadline - world.clock.monotonic())
+        raise TimedOut("no answer", "the time is up")
+
+    world.tokens.load = use_all_the_time
+    assert library_row(world) == ("ok", "not tested whether the PKCS#11 library starts: the time is up")
+
+
+def test_a_library_is_not_blamed_for_a_file_that_only_applications_can_read(world):
+    world.clients.components = ("pkcs11",)
+    change_state(world, unreadable=frozenset({"/ca"}), ca_files={"/ca": ""})
+    ran = hsmctl(world, "client", "check", "app1")
+    assert ran.code == ExitCode.OK
+    assert "On app1, not tested whether the PKCS#11 library starts: the login cannot read /ca" in ran.out
+
+
+def test_only_the_cause_of_a_failed_start_is_reported(world):
+    world.clients.shown["app1"] = "/app.crt"
+    change_state(world, unusable={TlsPair("/app.crt", ""): "/app.key is empty"})
+    out = hsmctl(world, "client", "check", "app1").out
+    assert "/app.key is empty" in out
+    assert SAYS not in out
+
+
+def test_cloudhsm_cli_with_the_wrong_key_does_not_blame_the_hsms(world):
+    world.clients.shown["app1"] = "/app.crt"
+    change_state(world, unusable={TlsPair("/app.crt", ""): "/app.key is empty"})
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    assert "cloudhsm-cli cannot connect: /app.key is empty" in hsmctl(world, "client", "check", "app1").out
+
+
+def test_a_library_is_not_blamed_if_nothing_on_the_host_reaches_an_hsm(world):
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    assert library_row(world) == ("ok", "not tested whether the PKCS#11 library starts: cloudhsm-cli reaches no HSM")
+
+
+@pytest.mark.parametrize(("components", "level"), [(("pkcs11",), "ok"), (("cli", "pkcs11"), "bad")])
+def test_a_changing_cluster_explains_a_failed_start_unless_cloudhsm_cli_connects(world, components, level):
+    world.clients.components = components
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.MODIFY_IN_PROGRESS)
+    assert library_row(world)[0] == level
+
+
+@pytest.mark.parametrize(("failed", "level"), [(HSMS, "ok"), (HSMS[1:], "bad")])
+def test_only_the_failure_of_every_hsm_explains_a_failed_start(world, failed, level):
+    world.clients.components = ("pkcs11",)
+    world.estate.sick.update(failed)
+    assert library_row(world)[0] == level
+
+
+@pytest.mark.parametrize(
+    "changes", [{"hsms": ()}, {"state": ClusterState.INITIALIZED}], ids=["no HSM", "not activated"]
+)
+def test_a_cluster_that_serves_no_application_blames_no_library(world, changes):
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], **changes)
+    assert SAYS not in hsmctl(world, "client", "check", "app1").out
+
+
+def test_the_library_is_started_once(world):
+    started = []
+    world.tokens.load = lambda replica, _: started.append(replica.name)
+    hsmctl(world, "client", "check", "app1")
+    assert started == ["app1"]
+
+
+def test_status_knows_it_until_the_library_has_been_seen_to_start(world):
+    assert SAYS in hsmctl(world, "status", "--all").out
+    world.tokens.errors["app1"] = NO_PYTHON
+    hsmctl(world, "client", "check")
+    assert SAYS in hsmctl(world, "status").out
+    del world.tokens.errors["app1"]
+    hsmctl(world, "client", "check")
+    assert SAYS not in hsmctl(world, "status").out
