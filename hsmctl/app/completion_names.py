@@ -117,9 +117,8 @@ def _keys(session: Session) -> Names:
     """
     connection = session.connection
     if connection.context.conveniences.free_reads:
-        identities = [
-            key.identity for key in connection.use(Keys).list(session.replicas(None), seconds=_LAB_LIMIT).inventory.keys
-        ]
+        listing = connection.use(Keys).list(connection.replicas.find(None), seconds=_LAB_LIMIT)
+        identities = [key.identity for key in listing.inventory.keys]
     else:
         tokens = " ".join(sorted({token.cluster or token.name for token in connection.context.tokens}))
         scopes = dict.fromkeys((tokens, *connection.context.clusters))

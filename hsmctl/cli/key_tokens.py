@@ -30,7 +30,7 @@ def key_replicas(session: Session, cluster_id: str | None, user: str = "") -> tu
     """
     context = session.connection.context
     if context.conveniences.hsms_are_tokens or (context.tokens and cluster_id is None):
-        return session.replicas(cluster_id)
+        return session.connection.replicas.find(cluster_id)
     if not (context.tokens or context.cluster) and (missing := missing_setting(context, user)):
         raise no_token_error(context, cluster_id, missing)
     account = session.account()

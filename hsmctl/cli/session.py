@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, TextIO, TypeVar
 
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
-from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, NotFound
+from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, is_stored, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
-from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, config_set, set_token
+from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.settings.loader import LAB, folders, load, selected_context
 from hsmctl.cli.areas import Areas
 from hsmctl.cli.logs import configure
@@ -32,7 +32,6 @@ from hsmctl.connection import Connection
 if TYPE_CHECKING:
     from hsmctl.aws.account import Account
     from hsmctl.change.rules.plan import Plan
-    from hsmctl.token.rules.replica import Replica
 
 T = TypeVar("T")
 Connect = Callable[[Settings, Callable[[Prompt], Secret]], Connection]
@@ -320,64 +319,6 @@ class Session:
                 return self.cluster_id(names[1])
         return None
 
-    def place(self, name: str) -> str:
-        """Return the id of the lab cluster with this name; any other name is returned unchanged."""
-        context = self.connection.context
-        if not context.conveniences.hsms_are_tokens:
-            return name
-        is_id_or_address = name.startswith(("hsm-", "cluster-")) or "=" in name
-        if is_id_or_address or any(token.name == name for token in context.tokens):
-            return name
-        cluster_ids = [cluster.cluster_id for cluster in self.connection.account.clusters() if cluster.name == name]
-        if len(cluster_ids) == 1:
-            return cluster_ids[0]
-        return name
-
-    def replicas(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
-        """Return the replicas of the cluster, or the tokens of the context; with `names`, only those.
-
-        A name is that of an HSM, a token or a cluster (in a lab all its HSMs), or `NAME=ADDRESS` for any other token.
-
-        Raises:
-            Conflict: there is no replica of this name.
-        """
-        connection = self.connection
-        if not names and cluster_id is None and not connection.context.conveniences.hsms_are_tokens:
-            return connection.replicas.tokens()
-        if not names:
-            return connection.replicas.of_cluster(connection.account.cluster_or_only(cluster_id))
-        return self._find_replicas(cluster_id, names)
-
-    def _find_replicas(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
-        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
-        connection = self.connection
-        plain_names = [self.place(name) for name in names if "=" not in name]
-        replicas: list[Replica] = []
-        if connection.context.tokens:
-            replicas += connection.replicas.tokens()
-        missing_names = set(plain_names) - {replica.name for replica in replicas}
-        if missing_names and connection.context.conveniences.hsms_are_tokens:
-            if cluster_id:
-                replicas += connection.replicas.of_cluster(connection.account.cluster(cluster_id))
-            else:
-                for cluster in connection.account.clusters():
-                    replicas += connection.replicas.of_cluster(cluster)
-        elif cluster_ids := {name for name in missing_names if name.startswith("cluster-")}:
-            for name in sorted(cluster_ids - {replica.cluster_id for replica in replicas}):
-                tokens = connection.replicas.for_keys(connection.account.find_in_any_region(name))
-                replicas += [token for token in tokens if token.cluster_id]
-        elif plain_names and not replicas:
-            raise NotFound(
-                f"no token {plain_names[0]}",
-                f"context {connection.context.name or 'without a name'} has no tokens",
-                "add it, with its PKCS#11 library: " + set_token(plain_names[0], module=FILE),
-            )
-        # The id of a cluster stands for all its HSMs.
-        named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
-        replica_names = [name for name in plain_names if name not in named_cluster_ids]
-        replica_names += [replica.name for replica in replicas if replica.cluster_id in named_cluster_ids]
-        return (*replicas_named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
-
     def _option_text(self, name: str) -> str | None:
         """Return the value of a shared option as text; None if it was not typed."""
         if name in self.typed:
@@ -447,28 +388,3 @@ class Session:
                 if not connection.logins.find(replica).is_stored:
                     keys[connection.logins.find(replica).prompt_name] = f"tokens.{replica.name}.password"
         return keys
-
-
-def _unlisted_token(name: str) -> Replica:
-    """Return the token for `NAME=ADDRESS`, which the context does not list; the context's user logs in to it."""
-    from hsmctl.token.rules.replica import Replica
-
-    token_name, _, address = name.partition("=")
-    return Replica(name=token_name or address, address=address)
-
-
-def replicas_named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:
-    """Return the replicas of these names, in the order of `replicas`.
-
-    Raises:
-        Conflict: there is no replica of this name.
-    """
-    replicas_by_name = {replica.name: replica for replica in replicas}
-    for name in names:
-        if name not in replicas_by_name:
-            raise NotFound(
-                f"no HSM or token {name}",
-                f"there are {', '.join(replicas_by_name) or 'none'}",
-                "use one of these names",
-            )
-    return tuple(replica for replica in replicas if replica.name in names)

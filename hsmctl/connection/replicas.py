@@ -5,6 +5,7 @@ A cluster without an entry under `tokens` has an implied token: CloudHSM's PKCS#
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -13,12 +14,14 @@ from hsmctl.base.errors import Conflict, NotFound
 from hsmctl.base.settings.clusters import (
     ID_PREFIX,
 )
+from hsmctl.base.settings.hints import FILE, set_token
 from hsmctl.token.replicas import (
     cluster_tokens,
     lab_replicas,
     missing_setting,
     missing_token_entry,
     no_token_error,
+    replicas_named,
     token_replicas,
 )
 from hsmctl.token.rules.replica import Replica
@@ -33,6 +36,64 @@ class ReplicaFinder:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+
+    def place(self, name: str) -> str:
+        """Return the id of the lab cluster with this name; any other name is returned unchanged."""
+        context = self._connection.context
+        if not context.conveniences.hsms_are_tokens:
+            return name
+        is_id_or_address = name.startswith(("hsm-", "cluster-")) or "=" in name
+        if is_id_or_address or any(token.name == name for token in context.tokens):
+            return name
+        cluster_ids = [cluster.cluster_id for cluster in self._connection.account.clusters() if cluster.name == name]
+        if len(cluster_ids) == 1:
+            return cluster_ids[0]
+        return name
+
+    def find(self, cluster_id: str | None, names: Sequence[str] = ()) -> tuple[Replica, ...]:
+        """Return the replicas of the cluster, or the tokens of the context; with `names`, only those.
+
+        A name is that of an HSM, a token or a cluster (in a lab all its HSMs), or `NAME=ADDRESS` for any other token.
+
+        Raises:
+            Conflict: there is no replica of this name.
+        """
+        connection = self._connection
+        if not names and cluster_id is None and not connection.context.conveniences.hsms_are_tokens:
+            return self.tokens()
+        if not names:
+            return self.of_cluster(connection.account.cluster_or_only(cluster_id))
+        return self._find_by_names(cluster_id, names)
+
+    def _find_by_names(self, cluster_id: str | None, names: Sequence[str]) -> tuple[Replica, ...]:
+        """Return the replicas of these names, each once; AWS is asked only if a name can be an HSM or a cluster."""
+        connection = self._connection
+        plain_names = [self.place(name) for name in names if "=" not in name]
+        replicas: list[Replica] = []
+        if connection.context.tokens:
+            replicas += self.tokens()
+        missing_names = set(plain_names) - {replica.name for replica in replicas}
+        if missing_names and connection.context.conveniences.hsms_are_tokens:
+            if cluster_id:
+                replicas += self.of_cluster(connection.account.cluster(cluster_id))
+            else:
+                for cluster in connection.account.clusters():
+                    replicas += self.of_cluster(cluster)
+        elif cluster_ids := {name for name in missing_names if name.startswith("cluster-")}:
+            for name in sorted(cluster_ids - {replica.cluster_id for replica in replicas}):
+                tokens = self.for_keys(connection.account.find_in_any_region(name))
+                replicas += [token for token in tokens if token.cluster_id]
+        elif plain_names and not replicas:
+            raise NotFound(
+                f"no token {plain_names[0]}",
+                f"context {connection.context.name or 'without a name'} has no tokens",
+                "add it, with its PKCS#11 library: " + set_token(plain_names[0], module=FILE),
+            )
+        # The id of a cluster stands for all its HSMs.
+        named_cluster_ids = {replica.cluster_id for replica in replicas} & set(plain_names)
+        replica_names = [name for name in plain_names if name not in named_cluster_ids]
+        replica_names += [replica.name for replica in replicas if replica.cluster_id in named_cluster_ids]
+        return (*replicas_named(replicas, replica_names), *(_unlisted_token(name) for name in names if "=" in name))
 
     def planned(self, name: str, cluster_id: str | None, user: str = "") -> Replica:
         """Find the replica that a plan names, among the context's tokens or in a cluster.
@@ -139,3 +200,9 @@ class ReplicaFinder:
         raise Conflict(
             f"no cluster or token {name}", "it existed when the plan was made", Command("config show", cluster=None)
         )
+
+
+def _unlisted_token(name: str) -> Replica:
+    """Return the token for `NAME=ADDRESS`, which the context does not list; the context's user logs in to it."""
+    token_name, _, address = name.partition("=")
+    return Replica(name=token_name or address, address=address)

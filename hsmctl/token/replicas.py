@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command, join_text
-from hsmctl.base.errors import HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import HsmctlError, NotFound, Unreachable, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.entries import TokenEntry
@@ -190,3 +190,20 @@ def _address(entry: TokenEntry) -> str:
     query = f"?{'&'.join(pairs)}" if pairs else ""
     scheme = f"ssh:{quote(entry.host)}:" if entry.host else "module:"
     return f"{scheme}{quote(entry.module)}{query}"
+
+
+def replicas_named(replicas: Sequence[Replica], names: Sequence[str]) -> tuple[Replica, ...]:
+    """Return the replicas of these names, in the order of `replicas`.
+
+    Raises:
+        Conflict: there is no replica of this name.
+    """
+    replicas_by_name = {replica.name: replica for replica in replicas}
+    for name in names:
+        if name not in replicas_by_name:
+            raise NotFound(
+                f"no HSM or token {name}",
+                f"there are {', '.join(replicas_by_name) or 'none'}",
+                "use one of these names",
+            )
+    return tuple(replica for replica in replicas if replica.name in names)

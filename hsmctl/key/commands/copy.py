@@ -24,7 +24,7 @@ from hsmctl.cli.change import (
 from hsmctl.cli.change_view import CHANGE
 from hsmctl.cli.key_tokens import token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, if_missing_option
-from hsmctl.cli.session import Session, replicas_named
+from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.host.rules.serving import NotServed
 from hsmctl.host.rules.user import ADMIN_NAME, check_name
@@ -39,7 +39,7 @@ from hsmctl.key.copying.copy import KeyCopy
 from hsmctl.key.copying.replicate import KeyLeftOut, KeyReplication, Replication
 from hsmctl.key.creating.if_missing import check_no_duplicate
 from hsmctl.key.rules.copy_rules import CopyEnd
-from hsmctl.token.replicas import with_crypto_user
+from hsmctl.token.replicas import replicas_named, with_crypto_user
 from hsmctl.token.rules.key_name import KeyPart
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.token_opener import no_hsm_error

@@ -31,8 +31,8 @@ from hsmctl.base.text_format import list_names, printable
 from hsmctl.base.time_limit import OVERALL_SECONDS, current_limit, seconds_left
 from hsmctl.cli.key_tokens import key_replicas, token_or_cluster, use_only_host
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, crypto_user_option, timeout_option
-from hsmctl.cli.session import Session, replicas_named
-from hsmctl.token.replicas import cluster_tokens, missing_setting, with_crypto_user
+from hsmctl.cli.session import Session
+from hsmctl.token.replicas import cluster_tokens, missing_setting, replicas_named, with_crypto_user
 from hsmctl.token.rules.cloudhsm import is_cloudhsm
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import AmbiguousName, KeyName, NoSuchKey
@@ -300,7 +300,7 @@ class TokenChoice:
         name = token_name(context, name_or_uri)
         if context.conveniences.hsms_are_tokens and "=" not in name:
             # A lab's context may have tokens in addition to its HSMs; both can be named.
-            return session.replicas(self.cluster, [name])
+            return session.connection.replicas.find(self.cluster, [name])
         entry = next((entry for entry in context.tokens if entry.name == name), None)
         if entry and not is_cluster_token(entry):
             token = session.connection.replicas.token(name)
@@ -308,7 +308,7 @@ class TokenChoice:
                 self.used.append(token)
             return (token,)
         if entry:
-            return replicas_named(session.replicas(self.cluster), [name])
+            return replicas_named(session.connection.replicas.find(self.cluster), [name])
         name = token_or_cluster(session, name)
         if not is_id(name) and any(client.name == name for client in context.clients):
             raise NotFound(
@@ -370,7 +370,8 @@ class TokenChoice:
             return selected
         cluster_id = selected[0].cluster_id
         cluster = cluster_id if self.session.connection.context.conveniences.hsms_are_tokens else self.cluster
-        cluster_replicas = [replica for replica in self.session.replicas(cluster) if replica.cluster_id == cluster_id]
+        replicas = self.session.connection.replicas.find(cluster)
+        cluster_replicas = [replica for replica in replicas if replica.cluster_id == cluster_id]
         others = [replica for replica in with_crypto_user(cluster_replicas, self.user) if replica not in selected]
         return (*selected, *others)
 

@@ -161,7 +161,8 @@ def diff_sync(session: Session, first: str, second: str, *, deep: bool, yes: boo
 
     For the HSMs of one cluster use `sync check`.
     """
-    names = (token_or_cluster(session, session.place(first)), token_or_cluster(session, session.place(second)))
+    finder = session.connection.replicas
+    names = (token_or_cluster(session, finder.place(first)), token_or_cluster(session, finder.place(second)))
     command = shlex.join(("sync", "diff", first, second))
     request = SyncRequest(names=names, reads_tokens=True, deep=deep, confirmed=yes, command=command)
     target = TypedTarget(session, None)

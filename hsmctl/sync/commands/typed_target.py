@@ -67,7 +67,7 @@ class TypedTarget:
         if all_tokens:
             return self.session.connection.replicas.tokens()
         if names:
-            return self.session.replicas(self.cluster_id, names)
+            return self.session.connection.replicas.find(self.cluster_id, names)
         return key_replicas(self.session, self.cluster_id)
 
     def show_progress(self, event: Progress) -> None:
