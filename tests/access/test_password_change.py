@@ -254,7 +254,7 @@ def test_a_finished_promotion_can_be_repeated(any_vault: Vault, number: int) -> 
 
 
 @pytest.mark.parametrize("killed_in", ["change", "promotion", "finished promotion"])
-def test_an_operation_of_3b44661d_is_resumed_with_its_pending_password(any_vault: Vault, killed_in: str) -> None:
+def test_an_operation_of_0_1_0_3_is_resumed_with_its_pending_password(any_vault: Vault, killed_in: str) -> None:
     any_vault.consoles.loses_answers = True
     any_vault.change("admin", code=3)
     any_vault.consoles.loses_answers = False
@@ -441,7 +441,7 @@ def test_another_clusters_password_for_a_new_user_gets_a_warning(vault: Vault) -
     assert f"same password as on {OTHER}" in vault.run(create).out
 
 
-def test_with_the_policy_of_3b44661d_the_old_password_stays_a_version_of_the_parameter(vault: Vault) -> None:
+def test_with_the_policy_of_0_1_0_3_the_old_password_stays_a_version_of_the_parameter(vault: Vault) -> None:
     vault.stored.denies_copies = True
     assert "kept only as parameter /hsm/admin:1" in vault.change("admin").err
     assert vault.storage("admin").read() == vault.password("admin") != Secret(ADMIN_PASSWORD)
@@ -583,7 +583,7 @@ def test_after_an_interrupted_change_the_advice_resumes_it(vault: Vault) -> None
     assert f"hsmctl operation resume {vault.operation.operation_id}" in next_step
 
 
-def test_the_advice_that_ee147d6c_stored_is_replaced() -> None:
+def test_the_advice_that_0_1_0_4_stored_is_replaced() -> None:
     command = "hsmctl user change-password ann --sink ssm:/hsm/ann"
     step = NextStep(StepAction.REPAIR, "Set the configured password on every HSM", "", command)
     finding = SyncFinding(EvidenceKind.CONNECTION, "login", "refused", SyncSeverity.UNSEEN, EvidenceLevel.LOGIN)

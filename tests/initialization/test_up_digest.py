@@ -34,11 +34,11 @@ FULL = UpRequest(
 )
 
 
-def test_the_digest_is_that_of_3b44661d():
+def test_the_digest_is_that_of_0_1_0_3():
     assert PLAIN.digest == "45b918d8e4bdea0b"
 
 
-def test_the_digest_with_every_option_is_that_of_3b44661d():
+def test_the_digest_with_every_option_is_that_of_0_1_0_3():
     assert FULL.digest == "91bdf89bff778805"
 
 
@@ -53,7 +53,7 @@ def test_the_digest_with_every_option_is_that_of_3b44661d():
         (CaChoice(ca=CaKind.OFFLINE, signed="/s", anchor="/a"), "fb0ec5c1de5cc6da"),
     ],
 )
-def test_the_digest_with_a_ca_is_that_of_3b44661d(authority, digest):
+def test_the_digest_with_a_ca_is_that_of_0_1_0_3(authority, digest):
     identity = HardwareCheck(aws_root="/a", manufacturer_root="/m")
     assert replace(PLAIN, authority=authority, identity=identity).digest == digest
 

@@ -1,4 +1,4 @@
-"""A file of `net collect --exposure` of 3b44661d. The HSMs admit sg-c of another account, which it does not name."""
+"""A file of `net collect --exposure` of 0.1.0-3. The HSMs admit sg-c of another account, which it does not name."""
 
 import json
 from pathlib import Path
@@ -9,7 +9,7 @@ from support.world import World
 
 from hsmctl.base.errors import ExitCode
 
-FILE = Path(__file__).parents[1] / "data" / "networks" / "3b44661d.json"
+FILE = Path(__file__).parents[1] / "data" / "networks" / "0.1.0-3.json"
 
 
 def exposure(file, *words):

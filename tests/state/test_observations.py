@@ -312,7 +312,7 @@ def test_the_failed_check_of_an_earlier_release_lasts_until_keys_are_listed(offi
     assert office.problems() == {}
 
 
-def test_sharing_needs_only_the_viewer_policy_of_ee147d6c(office):
+def test_sharing_needs_only_the_viewer_policy_of_0_1_0_4(office):
     """It allows listing and reading everything, and writing below checks/. That release reads only *.jsonl.gz there."""
     written = []
     office.bucket.before_put = written.append

@@ -23,7 +23,7 @@ class MemorySecrets:
         self.denied: set[str] = set()
         """The operations that IAM refuses, among those that tell a parameter's key."""
         self.denies_copies = False
-        """Whether IAM has the policy that 3b44661d printed."""
+        """Whether IAM has the policy that 0.1.0-3 printed."""
         self._earlier: dict[str, list[str]] = {}
         self.error: str | None = None
         self.lag = 0

@@ -62,7 +62,7 @@ STORED = {
     "caution": "do not remove hsm-c",
     "listed_by": "ops_cu",
 }
-"""As 3b44661d stored it."""
+"""As 0.1.0-3 stored it."""
 WORDS = {
     "kind": ["connection", "hsm", "user", "key", "quorum", "trust anchor", "count"],
     "severity": ["drift", "attributes", "unseen", "note"],
