@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.errors import DeviceError, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.fanout import run_within
 from hsmctl.base.findings import FindingLevel
@@ -23,6 +23,7 @@ from hsmctl.host.rules.client_check import (
     keeps_from_starting,
     untested,
 )
+from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.state.recall import recall_if_readable
@@ -66,7 +67,7 @@ class LibraryStarts(Service):
         except HsmctlError as error:
             if not self._is_failed_start(error, deadline):
                 return (untested_library(host, error.why or str(error)),)
-            fix = _fix(cluster, host, own_findings)
+            fix = _fix(cluster, host, findings)
             return (finding(level=FindingLevel.BAD, says=f"{NOT_STARTED}: {error.why or error}", fix=fix),)
         return (finding(level=FindingLevel.OK, says="it starts"),)
 
@@ -123,9 +124,13 @@ def _why_untestable(cluster: Cluster, state: ClientState) -> str:
 
 
 def _fix(cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> str:
-    """Return the fix of a warning that may be the cause, or else where the cause is written."""
+    """Return the fix of a warning that may be the cause, or else where to look for it."""
     causes = (ClientAspect.ADDRESSES, ClientAspect.PORT, ClientAspect.CA_PATH, ClientAspect.CERTIFICATE)
-    if fix := next((finding.fix for finding in findings if finding.fix and finding.what in causes), ""):
-        return fix
-    check = Command("client check", host, cluster=cluster.cluster_id)
-    return f"mend what the library's log on {host} names (/opt/cloudhsm/run/cloudhsm-pkcs11.log), then run: " + check
+    for finding in findings:
+        if finding.component == LIBRARY and finding.what in causes and finding.fix:
+            return finding.fix
+    read_log = f"mend what the library's log on {host} names, usually /opt/cloudhsm/run/cloudhsm-pkcs11.log"
+    if any(finding.what == ClientAspect.CONNECTION and finding.level is not FindingLevel.BAD for finding in findings):
+        return f"{read_log}; then run: " + Command("client check", host, cluster=cluster.cluster_id)
+    origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
+    return f"{read_log}; to test the network: " + Command("net probe", cluster=cluster.cluster_id, options=origin)

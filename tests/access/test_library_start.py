@@ -126,6 +126,12 @@ def test_a_cluster_that_serves_no_application_blames_no_library(world, changes):
     assert SAYS not in hsmctl(world, "client", "check", "app1").out
 
 
+@pytest.mark.parametrize(("components", "step"), [(("pkcs11",), "net probe"), (("cli", "pkcs11"), "client check app1")])
+def test_the_network_is_suspected_unless_cloudhsm_cli_has_connected(world, components, step):
+    world.clients.components = components
+    assert f"hsmctl {step}" in hsmctl(world, "client", "check", "app1").out
+
+
 def test_the_library_is_started_once(world):
     started = []
     world.tokens.load = lambda replica, _: started.append(replica.name)
