@@ -29,6 +29,8 @@ from hsmctl.net.explain import load
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.aws_operations import MAX_VALUES, OPERATIONS, AwsOperation
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
+from hsmctl.net.rules.interface_roles import InterfaceRole, role_of
+from hsmctl.net.rules.json_row import row_of
 from hsmctl.net.rules.missing_data import ACTIONS
 
 SECRET_FIELDS = frozenset(
@@ -202,6 +204,22 @@ def test_of_a_services_description_only_the_kind_is_kept(reader: AwsNetwork, ec2
     ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": [described]})
     (kept,) = rows(reader.read(query(NetworkKind.INTERFACES, SelectBy.BY_ID, "eni-1")))
     assert kept["Description"] == "Amazon EKS "
+
+
+@pytest.mark.parametrize(
+    ("fields", "role"),
+    [
+        ({"Description": "Network interface for DBProxy secret-project"}, InterfaceRole.SERVICE),
+        ({}, InterfaceRole.SERVICE),
+        ({"Description": "AWS Lambda VPC ENI-secret-project"}, InterfaceRole.HOST),
+        ({"RequesterId": "AROAEXAMPLE:AWSCodeBuild-secret-project"}, InterfaceRole.HOST),
+    ],
+)
+def test_the_role_of_an_interface_outlasts_its_texts(reader: AwsNetwork, ec2: Stubber, fields, role) -> None:
+    ec2.add_response("describe_network_interfaces", {"NetworkInterfaces": [fields | {"RequesterManaged": True}]})
+    (kept,) = rows(reader.read(query(NetworkKind.INTERFACES, SelectBy.BY_ID, "eni-1")))
+    assert "secret" not in str(kept)
+    assert role_of(row_of(kept, "an interface")) is role
 
 
 def test_each_address_family_and_gateway_type_has_its_own_filter(reader: AwsNetwork, ec2: Stubber) -> None:

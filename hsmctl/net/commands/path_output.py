@@ -192,13 +192,17 @@ def fix_grouping_key(row: PairRow) -> object:
 
 
 def format_remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
-    """Yield the findings of reachable pairs, which are not drawn: the first of each code, with its number of pairs."""
-    first_and_count_by_code: dict[str, tuple[NetFindingRow, int]] = {}
+    """Yield the findings of reachable pairs, which are not drawn: the first of each code, with its number of pairs.
+
+    Each client's blocked interfaces are named.
+    """
+    first_and_count_by_code: dict[tuple[str, ...], tuple[NetFindingRow, int]] = {}
     for row in rows:
         for finding in row.findings:
             if row.verdict == NetVerdict.REACHABLE and finding.code not in _STANDING_NOTES:
-                first, count = first_and_count_by_code.get(finding.code, (finding, 0))
-                first_and_count_by_code[finding.code] = first, count + 1
+                names = finding.evidence if finding.code == FindingCode.SERVICE_INTERFACE_BLOCKED else ()
+                first, count = first_and_count_by_code.get((finding.code, *names), (finding, 0))
+                first_and_count_by_code[finding.code, *names] = first, count + 1
     for finding, count in first_and_count_by_code.values():
         sign = Mark.ATTENTION.glyph if finding.severity == NetSeverity.WARN else " "
         text = f"{sign} {finding.code}, {pluralize(count, 'path')}: {finding.sentence}"

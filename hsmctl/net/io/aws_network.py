@@ -22,8 +22,8 @@ from hsmctl.net.io.account_sessions import AccountSessions
 from hsmctl.net.io.aws_operations import OPERATIONS, AwsOperation, Request
 from hsmctl.net.rules.aws_query import JsonObject, NetworkAnswer, NetworkFailure, NetworkKind, NetworkQuery, SelectBy
 from hsmctl.net.rules.endpoint import is_cni_description, is_kms_description
-from hsmctl.net.rules.interface_roles import service_description
-from hsmctl.net.rules.json_row import row_of
+from hsmctl.net.rules.interface_roles import SERVICE_MARK, is_of_service, service_description
+from hsmctl.net.rules.json_row import Row, row_of
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient
@@ -148,15 +148,21 @@ def _kept_rows(answer: Mapping[str, Any], operation: AwsOperation) -> Iterator[J
     for key in operation.rows:
         rows = [row for parent in rows for row in parent.get(key) or ()]
     for row in rows:
-        field_names = operation.kept
-        # Descriptions can hold secrets, but those of the interfaces of KMS and of pods are the only sign of their use.
-        description = row.get("Description", "")
-        if is_cni_description(description) or (row.get("RequesterManaged") and is_kms_description(description)):
-            field_names |= {"Description"}
-        kept_row = _kept_fields(row, field_names)
-        if description and (words := service_description(row_of(row, operation.operation))):
-            kept_row["Description"] = words
+        kept_row = _kept_fields(row, operation.kept)
+        if operation.operation == "DescribeNetworkInterfaces":
+            kept_row |= _signs_of_use(row_of({"Description": "", **row}, operation.operation))
         yield kept_row
+
+
+def _signs_of_use(interface: Row) -> dict[str, object]:
+    """Return what tells an interface's role. A description can hold secrets, so only AWS's own words are kept."""
+    signs: dict[str, object] = {SERVICE_MARK: True} if is_of_service(interface) else {}
+    description = interface.text("Description")
+    if is_cni_description(description) or (signs and is_kms_description(description)):
+        signs["Description"] = description
+    elif words := service_description(interface):
+        signs["Description"] = words
+    return signs
 
 
 def _kept_fields(row: Mapping[str, object], names: frozenset[str]) -> dict[str, object]:

@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import list_names
 from hsmctl.net.rules.acl import PortRange, ephemeral_ports
 from hsmctl.net.rules.address_places import nearest_vpcs, section_hiding_client_vpn
 from hsmctl.net.rules.alternatives import merge_alternatives
@@ -47,7 +48,7 @@ from hsmctl.net.rules.finding import (
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
-from hsmctl.net.rules.members import members_by_part, members_of_group, resolve_subnet_to_range
+from hsmctl.net.rules.members import bystanders, members_by_part, members_of_group, resolve_subnet_to_range
 from hsmctl.net.rules.missing_data import ACTIONS, not_read_finding
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
@@ -121,7 +122,7 @@ class _PairCheck:
         members = members_of_group(self._snapshot, name, self._query.family, self._query.hsm_interfaces)
         if not members:
             return self._unchecked_results(_no_members_finding(name, self._query.family))
-        return self._merge_results(self._check_members(members))
+        return self._with_bystanders(self._merge_results(self._check_members(members)), members)
 
     def check_range(self, cidr: Cidr) -> tuple[PairResult, ...]:
         """Check an address range, split into parts wherever rules or routes may differ.
@@ -134,6 +135,7 @@ class _PairCheck:
         except TooFragmentedError:
             return self._unchecked_results(too_fragmented_finding(self.client.name))
         results: dict[Cidr, tuple[PairResult, ...]] = {}
+        checked_members: list[Endpoint] = []
         parts = tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts
         by_part = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
         for part, candidates in by_part.items():
@@ -143,10 +145,22 @@ class _PairCheck:
             members = [member for member in candidates if member.vpc_id in vpc_ids]
             if members and part.family == self._query.family:
                 results |= self._check_members(members)
+                checked_members += members
             else:
                 stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), address=part.address)
                 results[part] = self.check_host(stand_in)
-        return self._merge_results(results)
+        return self._with_bystanders(self._merge_results(results), checked_members)
+
+    def _with_bystanders(self, pairs: tuple[PairResult, ...], members: Sequence[Endpoint]) -> tuple[PairResult, ...]:
+        """Add a note that names the blocked interfaces of AWS's services beside the members."""
+        ends = bystanders(self._snapshot, self.client, members, self._query.family, self._query.hsm_interfaces)
+        results = self._check_members(ends).values()
+        noted_pairs = []
+        for index, pair in enumerate(pairs):
+            blocked_ids = [others[index].client for others in results if others[index].verdict is NetVerdict.BLOCKED]
+            notes = (_blocked_services_finding(blocked_ids),) if blocked_ids else ()
+            noted_pairs.append(replace(pair, findings=(*pair.findings, *notes)))
+        return tuple(noted_pairs)
 
     def _check_members(self, members: Sequence[Endpoint]) -> dict[Cidr, tuple[PairResult, ...]]:
         return {
@@ -306,6 +320,13 @@ def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
     hops_before_steps = 2 if forward.sender.interface else 1  # the client and its security groups
     hops = (*pair.forward.hops[hops_before_steps + forward.public_nat_step : -1], *pair.reply.hops[1:-1])
     return any(hop.verdict is NetVerdict.BLOCKED for hop in hops)
+
+
+def _blocked_services_finding(interface_ids: Sequence[str]) -> NetFinding:
+    sentence = f"the blocked interfaces of AWS services do not count: {list_names(interface_ids)}."
+    return make_finding(
+        FindingCode.SERVICE_INTERFACE_BLOCKED, Direction.FORWARD, sentence, evidence=interface_ids, fix=""
+    )
 
 
 def _no_members_finding(group_id: str, family: int) -> NetFinding:

@@ -137,7 +137,8 @@ class Registered:
 
     def includes_users_of(self, snapshot: Snapshot, gateway: Interface) -> bool:
         """Return whether a client stands for a gateway's users: it has the gateway, and no host that it could mean."""
-        hosts = [other for other in (snapshot.interfaces or {}).values() if other.role is InterfaceRole.HOST]
+        roles = (InterfaceRole.HOST, InterfaceRole.SERVICE)
+        hosts = [other for other in (snapshot.interfaces or {}).values() if other.role in roles]
         for client in self.clients:
             includes = Registered(clients=(client,), hsms=()).includes_interface
             # The hosts of a range are not read.

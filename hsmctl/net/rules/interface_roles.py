@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from enum import Enum, auto
 
 from hsmctl.net.rules.json_row import Row
 
 CLIENT_VPN_DESCRIPTION = "ClientVPN Endpoint resource"
 """The words in the description of a Client VPN endpoint's interfaces, which have no type of their own."""
+SERVICE_MARK = "_of_service"
+"""The field in which the collector stores `is_of_service`, because it keeps no free text from which to tell."""
 
 
 class InterfaceRole(Enum):
     """What an interface can be to an HSM."""
 
     HOST = auto()
-    """It can open connections. So can every interface of an unknown type."""
+    """It can run a customer's code. So can every interface that is not shown to be a service's."""
+    SERVICE = auto()
+    """An AWS service has made it for its own work, such as RDS Proxy. It can connect, but runs no Client SDK."""
     PASSIVE = auto()
     """It only answers, or passes packets on with their sender's address."""
     GATEWAY = auto()
@@ -44,7 +49,50 @@ _ROLES_BY_DESCRIPTION = {
     "ELB app/": InterfaceRole.PASSIVE,
     "ELB ": InterfaceRole.GATEWAY,
 }
-"""How the descriptions begin of services that cannot run the Client SDK, and have no type of their own."""
+"""How the descriptions begin of services that only answer or pass connections on, and have no type of their own."""
+_SERVICE_TYPES = ("aws_codestar_connections_managed", "iot_rules_managed", "quicksight")
+"""Further types that only AWS can give an interface."""
+_COMPUTE_TYPES = ("branch", "trunk", "efa", "efa-only", "evs")
+_COMPUTE_WORDS = re.compile(
+    r"(\b|aws|amazon)(ecs|eks|batch)(?![a-z])|k8s|fargate|lambda|codebuild|glue|sagemaker|app ?runner", re.IGNORECASE
+)
+"""Finds the services that run a customer's code, in a type, a description or a requester. AWS documents few of these
+texts, so it is generous: a wrong match only makes an interface count."""
+_NAMED_BY_CUSTOMER = re.compile(
+    r"Amazon EKS \S*$|Network interface for DBProxy |ELB |ElastiCache |EFS mount target |Route 53 Resolver"
+    r"|Amazon MQ |.*Amazon MSK |ES |KMS managed ENI "
+)
+"""Matches the descriptions of other services that include a name, which may have any of `_COMPUTE_WORDS` in it."""
+
+
+def is_made_by_aws(row: Row) -> bool:
+    """Return whether fields that a customer cannot set show that an AWS service has made an interface.
+
+    RequesterManaged is false on some, such as those of EKS's control plane, but they are attached to a machine in the
+    service's account. A description proves nothing, and nor does a session's name in RequesterId.
+    """
+    attachment = row.row("Attachment")
+    if attachment.text("InstanceId"):
+        return False
+    if row.flag("RequesterManaged") or row.flag(SERVICE_MARK) or row.text("InterfaceType") in _SERVICE_TYPES:
+        return True
+    account = attachment.text("InstanceOwnerId") or row.text("RequesterId")
+    return row.text("OwnerId") not in ("", account) and re.fullmatch(r"\d{12}|amazon-[\w-]+", account) is not None
+
+
+def is_of_service(row: Row) -> bool:
+    """Return whether an AWS service has made an interface, and runs no code of a customer behind it.
+
+    Snapshots of earlier releases have neither the mark nor the description that would tell an ECS task from a proxy.
+    """
+    if row.flag(SERVICE_MARK):
+        return True
+    kind = row.text("InterfaceType")
+    if not row.has("Description") or kind in _COMPUTE_TYPES or not is_made_by_aws(row):
+        return False
+    description = row.text("Description")
+    texts = (kind,) if _NAMED_BY_CUSTOMER.match(description) else (kind, description, row.text("RequesterId"))
+    return not any(map(_COMPUTE_WORDS.search, texts))
 
 
 def service_description(row: Row) -> str:
@@ -54,7 +102,7 @@ def service_description(row: Row) -> str:
         return ""
     if CLIENT_VPN_DESCRIPTION in description:
         return CLIENT_VPN_DESCRIPTION
-    if not row.flag("RequesterManaged"):  # anybody can copy a description, but only AWS sets this
+    if not row.flag("RequesterManaged") or not is_of_service(row):  # anybody can copy a description
         return ""
     return next(filter(description.startswith, _ROLES_BY_DESCRIPTION), "")
 
@@ -64,6 +112,7 @@ def role_of(row: Row) -> InterfaceRole:
     description = service_description(row)
     if description == CLIENT_VPN_DESCRIPTION:
         return InterfaceRole.GATEWAY
-    # Only AWS's own devices have no security group.
-    default = InterfaceRole.PASSIVE if row.has("Groups") and not row.rows("Groups") else InterfaceRole.HOST
+    default = InterfaceRole.SERVICE if is_of_service(row) else InterfaceRole.HOST
+    if row.has("Groups") and not row.rows("Groups"):  # only AWS's own devices have no security group
+        default = InterfaceRole.PASSIVE
     return _ROLES_BY_TYPE.get(row.text("InterfaceType")) or _ROLES_BY_DESCRIPTION.get(description, default)

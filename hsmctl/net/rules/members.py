@@ -1,6 +1,7 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
-`explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members.
+`explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members. The
+interface of an AWS service is one only if the client has no host; otherwise it is a *bystander*, which decides nothing.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ def resolve_subnet_to_range(snapshot: Snapshot, client: Client, family: int) -> 
 def members_of_group(
     snapshot: Snapshot, group_id: str, family: int, hsm_interface_ids: Collection[str]
 ) -> list[Endpoint]:
-    """Return a security group's hosts, or without any its gateways, that have an address of this IP version."""
+    """Return a security group's hosts, or else its services or gateways, with an address of this IP version."""
     interfaces = [member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids]
-    members = _with_role(interfaces, InterfaceRole.HOST) or _with_role(interfaces, InterfaceRole.GATEWAY)
+    members = _hosts_or_services(interfaces) or _with_role(interfaces, InterfaceRole.GATEWAY)
     return _client_endpoints(snapshot, ((member, member.address(family)) for member in members))
 
 
@@ -42,16 +43,11 @@ def members_by_part(
 
     If the client has members, a subnet that only AWS's services use is left out, such as that of an attachment.
     """
-    listed = [
-        interface
-        for interface in (snapshot.interfaces or {}).values()
-        if interface.subnet_id in snapshot.listed and client.vpc_id in ("", snapshot.vpc_of(interface))
-    ]
-    in_range = [other for other in listed if other.address_in(cidr) and other.id not in hsm_interface_ids]
+    in_range = [other for other in _in_range(snapshot, client, cidr) if other.id not in hsm_interface_ids]
     if cidr == cidr.address.host:  # the client names this interface
         members = [other for other in in_range if other.group_ids != ()]
     else:
-        members = _with_role(in_range, InterfaceRole.HOST) or [other for other in in_range if other.of_client_vpn]
+        members = _hosts_or_services(in_range) or [other for other in in_range if other.of_client_vpn]
     service_subnet_ids: set[str] = set()
     if members:
         attached_ids = {name for attachment in snapshot.vpc_attachments or () for name in attachment.subnet_ids}
@@ -63,6 +59,32 @@ def members_by_part(
         if in_part or service_subnet_ids.isdisjoint(subnet.id for subnet in snapshot.subnets_at(part.address)):
             by_part[part] = in_part
     return by_part or {part: [] for part in parts}
+
+
+def bystanders(
+    snapshot: Snapshot, client: Client, members: Sequence[Endpoint], family: int, hsm_interface_ids: Collection[str]
+) -> list[Endpoint]:
+    """Return the interfaces of AWS's services that a group or a range has beside its members, in their VPCs."""
+    interfaces = _in_range(snapshot, client, client.cidr) if client.cidr else snapshot.members_of(client.name)
+    checked_ids = {*hsm_interface_ids, *(member.name for member in members)}
+    services = [other for other in _with_role(interfaces, InterfaceRole.SERVICE) if other.id not in checked_ids]
+    addresses = (other.address_in(client.cidr) if client.cidr else other.address(family) for other in services)
+    vpc_ids = {member.vpc_id for member in members}
+    return [end for end in _client_endpoints(snapshot, zip(services, addresses, strict=True)) if end.vpc_id in vpc_ids]
+
+
+def _in_range(snapshot: Snapshot, client: Client, cidr: Cidr) -> list[Interface]:
+    return [
+        interface
+        for interface in (snapshot.interfaces or {}).values()
+        if interface.subnet_id in snapshot.listed
+        and client.vpc_id in ("", snapshot.vpc_of(interface))
+        and interface.address_in(cidr)
+    ]
+
+
+def _hosts_or_services(interfaces: Sequence[Interface]) -> list[Interface]:
+    return _with_role(interfaces, InterfaceRole.HOST) or _with_role(interfaces, InterfaceRole.SERVICE)
 
 
 def _with_role(interfaces: Sequence[Interface], role: InterfaceRole) -> list[Interface]:
