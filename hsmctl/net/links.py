@@ -16,11 +16,12 @@ from hsmctl.net.endpoints import split_client
 from hsmctl.net.explain import Inquiry
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.rules.accounts import Accounts
+from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Client
 from hsmctl.net.rules.finding import SAME_VPC, FindingCode, HopKind, NetFinding, PairResult
 from hsmctl.net.rules.link_advice import link_advice
 from hsmctl.net.rules.link_history import LinkHistory, link_history
-from hsmctl.net.rules.links import Link, peering_links, site_links
+from hsmctl.net.rules.links import Link, peering_links, site_links, with_lost_routes
 from hsmctl.net.rules.locate import locate_client, locate_hsm
 
 _HIDING_LINKS = (
@@ -60,7 +61,7 @@ def client_links(inquiry: Inquiry, pairs: Sequence[PairResult]) -> dict[str, tup
     for client in inquiry.clients:
         client_pairs = [pair for pair in pairs if pair.client == client.name]
         links_by_name: dict[str, Link] = {}
-        for link in (*peering_links(inquiry.snapshot, client_pairs), *_site_links(inquiry, client)):
+        for link in (*peering_links(inquiry.snapshot, client_pairs), *_site_links(inquiry, client, client_pairs)):
             kept = links_by_name.setdefault(link.name, link)
             if link.is_unusable and (kept.takes_over or not kept.is_unusable):
                 links_by_name[link.name] = link
@@ -93,7 +94,7 @@ def peering_fix(link_id: str, pairs: Sequence[PairResult]) -> str | None:
     return None
 
 
-def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
+def _site_links(inquiry: Inquiry, client: Client, pairs: Sequence[PairResult]) -> Iterator[Link]:
     """Yield the VPN tunnels and Direct Connect interfaces between an on-premises client and the HSMs.
 
     `client.families` has the IP version of a client that is an address or a range. It is empty for a client named by an
@@ -108,7 +109,15 @@ def _site_links(inquiry: Inquiry, client: Client) -> Iterator[Link]:
             for hsm in hsms_by_subnet.values():
                 site = locate_client(snapshot, client_part, family, hsm).endpoint
                 if site is not None and not site.vpc_id:
-                    yield from site_links(snapshot, site, hsm)
+                    yield from with_lost_routes(site_links(snapshot, site, hsm), _findings_at(site.address, pairs))
+
+
+def _findings_at(address: Address, pairs: Sequence[PairResult]) -> Iterator[NetFinding]:
+    """Yield the findings that concern one address of a client."""
+    for pair in pairs:
+        for finding in pair.findings if pair.family == address.family else ():
+            if not finding.ranges or any(Cidr.parse(text).holds(address) for text in finding.ranges):
+                yield finding
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -180,7 +180,16 @@ class _Round:
         is_routed = self._follow_subnet(hsm.subnet, client)
         if client.client_vpn or not is_routed:
             self._follow_site_gateways(hsm.vpc_id, client)
+        self._query_propagating_gateways(hsm)
         self._search_address(hsm.vpc_id, client.address, is_routed=is_routed)
+
+    def _query_propagating_gateways(self, hsm: Endpoint) -> None:
+        """Ask for the links that propagate to an HSM's subnet: one that is down has withdrawn its route."""
+        table = self._snapshot.table_of(hsm.subnet) if hsm.subnet else None
+        region = self._region(hsm.vpc_id)
+        for gateway_id in table.propagating if table else ():
+            self._needed.add(NetworkKind.VPN_GATEWAYS, region, SelectBy.BY_ID, gateway_id)
+            self._needed.add_vpn_gateway_links(gateway_id, region)
 
     def _query_hidden_vpc(self, client: Endpoint, hsm: Endpoint) -> None:
         """Ask for the client's VPC if a peering or a common gateway shows it, even if no route leads there."""

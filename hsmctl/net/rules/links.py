@@ -16,7 +16,16 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.net.rules.client_vpn import check_client_vpn
 from hsmctl.net.rules.endpoint import Endpoint
-from hsmctl.net.rules.finding import Direction, FindingCode, Hop, HopKind, NetVerdict, PairResult, verdict_of
+from hsmctl.net.rules.finding import (
+    Direction,
+    FindingCode,
+    Hop,
+    HopKind,
+    NetFinding,
+    NetVerdict,
+    PairResult,
+    verdict_of,
+)
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.on_premises import (
     SiteLinks,
@@ -57,6 +66,8 @@ _ROUTING_FAULTS = MISSING_ROUTES | frozenset(
 """The finding codes which mean that a link does not carry a prefix, although it may be up."""
 LINK_FAULTS = frozenset(code for code in FindingCode if code.name.startswith(("VPN_", "DX_"))) - _ROUTING_FAULTS
 """The codes of the findings about VPN connections and Direct Connect that are down."""
+_LOST_IN_AWS = frozenset(code for code in FindingCode if code.name.startswith(("RT_", "TGW_", "VGW_", "PCX_")))
+"""The codes which, if they block, mean that AWS's routing does not join a link with an HSM."""
 
 
 class LinkKind(StrEnum):
@@ -159,17 +170,37 @@ def peering_links(snapshot: Snapshot, pairs: Iterable[PairResult]) -> Iterator[L
     """Yield the peerings on these paths; nothing takes over from a peering, because its routes are static."""
     missing_routes: dict[Hop, str] = {}
     for pair in pairs:
-        why = next(
-            (finding.sentence for finding in pair.findings if finding.blocks and finding.code in _NO_VPC_ROUTE), ""
-        )
+        why = _why_lost(pair.findings)
+        is_on_premises = any(finding.code is FindingCode.ONPREM_UNVERIFIABLE for finding in pair.findings)
         for hop in (*pair.forward.hops, *pair.reply.hops):
-            missing_routes[hop] = missing_routes.get(hop) or why
+            is_links_fault = hop.kind is HopKind.PEERING or not is_on_premises  # a site's own links say more
+            missing_routes[hop] = missing_routes.get(hop) or (why if is_links_fault else "")
     for hop, why in missing_routes.items():
         if hop.kind is HopKind.PEERING:
-            link = _vpc_peering_link(snapshot, hop)
-            yield replace(link, lacks_route=True, why=why, in_use=False) if why and link.is_working else link
+            yield _without_route(_vpc_peering_link(snapshot, hop), why)
         elif hop.kind is HopKind.TRANSIT_GATEWAY_TABLE:
-            yield from _transit_peering_links(snapshot, hop)
+            yield from (_without_route(link, why) for link in _transit_peering_links(snapshot, hop))
+
+
+def with_lost_routes(links: Sequence[Link], findings: Iterable[NetFinding]) -> Sequence[Link]:
+    """Return a site's links as they are if the findings of its paths say that AWS loses the packets behind them.
+
+    No link takes over then, because none has failed.
+    """
+    why = _why_lost(findings)
+    if not why or links_verdict(links) is NetVerdict.BLOCKED:
+        return links
+    if any(link.lacks_route for link in links):
+        return [replace(link, takes_over=()) if link.lacks_route else link for link in links]
+    return [replace(_without_route(link, why), takes_over=()) for link in links]
+
+
+def _why_lost(findings: Iterable[NetFinding]) -> str:
+    return next((finding.sentence for finding in findings if finding.blocks and finding.code in _LOST_IN_AWS), "")
+
+
+def _without_route(link: Link, why: str) -> Link:
+    return replace(link, lacks_route=True, why=why, in_use=False) if why and link.is_working else link
 
 
 def _vpc_peering_link(snapshot: Snapshot, hop: Hop) -> Link:
@@ -215,7 +246,8 @@ def site_links(snapshot: Snapshot, site: Endpoint, hsm: Endpoint) -> list[Link]:
     # Of equal routes AWS prefers Direct Connect (VPN user guide, "Route tables and VPN route priority").
     in_use = [link for link in working if link.kind is LinkKind.DIRECT_CONNECT] or working
     others = [link for link in (*routed, *backups) if link not in in_use]
-    spares = [link for link in others if link.is_working and (links.fails_over or link in routed)]
+    uses_backups = links.fails_over or links.other_way_in is not None
+    spares = [link for link in others if link.is_working and (uses_backups or link in routed)]
     return [
         replace(link, in_use=link in in_use, takes_over=_successors(link, in_use, spares))
         for link in (*in_use, *others)

@@ -8,11 +8,11 @@ the rest: one working link is enough, so a broken link beside it only degrades t
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command, LiteralAwsCommand
 from hsmctl.base.text_format import list_names
-from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Endpoint
 from hsmctl.net.rules.finding import (
     OUTAGES,
@@ -42,6 +42,7 @@ from hsmctl.net.rules.served_ranges import (
     has_exact_route,
     link_serves,
     propagated_prefixes,
+    stated_prefixes,
 )
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_findings import (
@@ -86,6 +87,20 @@ class SiteGateway:
     """Whether the gateway switches to a backup by itself; a static route stays with a link that is down."""
     table_id: str = ""
     """The transit gateway route table that leads replies here; empty if none does."""
+    prefix: Cidr | None = field(default=None, compare=False)
+    """The prefix of the route that leads replies here; None if none does."""
+
+    @property
+    def exit_ids(self) -> set[str]:
+        """The VPNs or Direct Connect gateways of the route, or the virtual private gateway."""
+        return {attachment.resource_id for attachment in self.attachments} or {self.gateway_id}
+
+    def narrowest_prefix(self, snapshot: Snapshot, addresses: Cidr) -> Cidr | None:
+        """Return the route's prefix, or a narrower one that a working link here has for all these addresses."""
+        if self.prefix is None:
+            return None
+        stated = (cidr for exit_id in self.exit_ids for cidr in stated_prefixes(snapshot, exit_id))
+        return max((self.prefix, *(cidr for cidr in stated if cidr.covers(addresses))), key=lambda cidr: cidr.bits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +135,17 @@ class SiteLinks:
         return any(link.works for link in self.links)
 
     @property
+    def other_way_in(self) -> SiteLink | None:
+        """A working backup for the requests, if the routed links lack only the advertisement of the HSM's prefix.
+
+        The site then knows the HSM through the backup alone, while AWS still sends the replies the preferred way.
+        """
+        faults = [{finding.code for finding in link.findings if finding.blocks} for link in self.links]
+        if self.usable or {FindingCode.DX_ALLOWED_PREFIX_MISMATCH} not in faults:
+            return None
+        return next((backup for backup in self.backups if backup.works), None)
+
+    @property
     def serves(self) -> Serves:
         """Whether any of the links serves the address; one that was not read may."""
         answers = {link.serves for link in self.links}
@@ -147,10 +173,10 @@ class SiteLinks:
         costs redundancy: its blocking findings become degraded, and its other findings become warnings.
 
         A blocking finding also becomes degraded if any link is unknown or was not read, because that one may carry the
-        traffic.
+        traffic, or if there is an `other_way_in`.
         """
         any_unknown = bool(self.gaps) or any(other.verdict is NetVerdict.UNKNOWN for other in self.links)
-        is_spare = self.usable or link in self.backups
+        is_spare = self.usable or link in self.backups or self.other_way_in is not None
         is_bypassed = is_spare and link.verdict in (NetVerdict.BLOCKED, NetVerdict.UNKNOWN)
         for finding in link.findings:
             if finding.direction not in (direction, Direction.BOTH):
@@ -163,6 +189,9 @@ class SiteLinks:
                 yield finding
 
     def _bypass_sentence(self, link: SiteLink, finding: NetFinding) -> str:
+        if self.other_way_in and finding.code is FindingCode.DX_ALLOWED_PREFIX_MISMATCH:
+            detour = f"Requests can take {self.other_way_in.id}, but replies take {link.id}"
+            return f"{finding.sentence} {detour}, which a stateful firewall does not allow."
         if self.best is None or not self.usable:
             return finding.sentence
         sentence = f"{finding.sentence} The traffic runs over {self.best.id}."
@@ -248,6 +277,48 @@ def check_gateway_links(
         with_way_in: Also check that the routed attachments have a route to the HSM, as is always done for backups. A
             caller that follows the request finds that out itself.
     """
+    checked = _check_own_links(snapshot, gateway, site, hsm, with_way_in=with_way_in)
+    summary = gateway.narrowest_prefix(snapshot, site.address.host)
+    if summary is None or site.links or site.client_vpn:
+        return checked
+    return _with_hidden_outages(snapshot, checked, gateway, summary, (site, hsm))
+
+
+def _with_hidden_outages(
+    snapshot: Snapshot, checked: SiteLinks, gateway: SiteGateway, summary: Cidr, ends: tuple[Endpoint, Endpoint]
+) -> SiteLinks:
+    """Add the VPNs that are down and name the address more narrowly than the route that its replies now follow.
+
+    Such a VPN has withdrawn its route, and nothing shows that the site of the summary passes the replies on.
+    """
+    site, hsm = ends
+    named_ranges = {
+        vpn.id: cidr
+        for vpn in (snapshot.vpns or {}).values()
+        for cidr in (*vpn.site_selectors, *vpn.static_routes)
+        if cidr.bits > summary.bits and cidr.holds(site.address)
+    }
+    unrouted = _failing_unrouted_links(snapshot, gateway, site, hsm) if named_ranges else ()
+    hidden_ids = named_ranges.keys() - {link.id for link in checked.links}
+    dead = {link.id: link for link in (*unrouted, *checked.backups) if link.id in hidden_ids and link.is_down}
+    if not dead:
+        return checked
+    vpn_id = min(dead)
+    doubt = make_finding(
+        FindingCode.LINK_SUMMARY_ROUTE,
+        Direction.BOTH,
+        f"{vpn_id} is set up for {named_ranges[vpn_id]} but down, so replies follow the summary route {summary}.",
+        evidence=(vpn_id, *sorted(gateway.exit_ids)),
+        fix=Command("net probe", cluster=SAME_CLUSTER),
+    )
+    links = tuple(replace(link, findings=(*link.findings, doubt)) if link.works else link for link in checked.links)
+    backups = (*dead.values(), *(backup for backup in checked.backups if backup.id not in dead))
+    return replace(checked, links=links, backups=backups)
+
+
+def _check_own_links(
+    snapshot: Snapshot, gateway: SiteGateway, site: Endpoint, hsm: Endpoint, *, with_way_in: bool
+) -> SiteLinks:
     if not gateway.attachments:
         checked = _check_vgw_links(snapshot, gateway.gateway_id, site, hsm)
         if checked.lead_elsewhere:

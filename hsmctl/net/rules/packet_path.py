@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
-from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.endpoint import Endpoint, Subnet
 from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NAT_PORTS
@@ -85,8 +84,6 @@ class PacketPath:
         self.ways = 1
         """The largest number of ways among which AWS chooses at some hop."""
         self.site_gateway: SiteGateway | None = None
-        self.site_prefix: Cidr | None = None
-        """The prefix of the route by which a reply leaves AWS."""
         self.unmodelled = ""
         """The id of the resource, such as a Connect attachment, behind which hsmctl cannot follow the packet."""
 

@@ -11,18 +11,15 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.cidr import Cidr, collapse
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
 from hsmctl.net.rules.packet_path import PacketPath
-from hsmctl.net.rules.served_ranges import stated_prefixes
 from hsmctl.net.rules.transit_gateway import SITE_KINDS, UNMODELLED_SITE_KINDS, TransitRoute
 
 
 def summary_of(reply: PacketPath, client_range: Cidr) -> Cidr | None:
     """Return the narrowest prefix that the reply's site has for the client, if it is wider than the client."""
-    if reply.site_prefix is None or reply.destination.client_vpn:
+    if reply.site_gateway is None or reply.destination.client_vpn:
         return None
-    stated = (cidr for exit_id in _exit_ids(reply) for cidr in stated_prefixes(reply.snapshot, exit_id))
-    prefixes = [reply.site_prefix, *(cidr for cidr in stated if cidr.covers(client_range))]
-    narrowest = max(prefixes, key=lambda cidr: cidr.bits)
-    return narrowest if narrowest.bits < client_range.bits else None
+    narrowest = reply.site_gateway.narrowest_prefix(reply.snapshot, client_range)
+    return narrowest if narrowest and narrowest.bits < client_range.bits else None
 
 
 def is_better_place(networks: Iterable[Cidr], summary: Cidr, client_range: Cidr) -> bool:
@@ -64,8 +61,4 @@ def check_summary(reply: PacketPath, client_range: Cidr) -> Iterator[NetFinding]
 
 
 def _exit_ids(reply: PacketPath) -> set[str]:
-    """Return the VPNs or Direct Connect gateways of the reply's route, or its virtual private gateway."""
-    gateway = reply.site_gateway
-    if gateway is None:
-        return set()
-    return {attachment.resource_id for attachment in gateway.attachments} or {gateway.gateway_id}
+    return reply.site_gateway.exit_ids if reply.site_gateway else set()

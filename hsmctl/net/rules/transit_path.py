@@ -342,8 +342,7 @@ def _follow_route_to_site(path: PacketPath, gateway_id: str, route: TransitRoute
         path.add_findings(*(cause for cause in causes if cause.code is not FindingCode.TGW_NO_ROUTE))
         path.add_findings(_misrouted_finding(path, gateway_id, route))
     else:
-        path.site_prefix = route.cidr
-        path.follow_links(gateway)
+        path.follow_links(replace(gateway, prefix=route.cidr))
 
 
 def _leads_to_other_site(path: PacketPath, gateway: SiteGateway, route: TransitRoute) -> bool:

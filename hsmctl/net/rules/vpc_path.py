@@ -322,8 +322,8 @@ def _follow_vpn_gateway(path: PacketPath, subnet: Subnet, route: Route) -> None:
         _enter_destination_subnet(path)
     else:
         path.add_findings(*_check_encryption(path, subnet.vpc_id, "VirtualPrivateGateway"))
-        path.site_prefix = max((cidr for cidr in route.cidrs if cidr.holds(path.destination.address)), default=None)
-        path.follow_links(SiteGateway(route.target))
+        prefix = max((cidr for cidr in route.cidrs if cidr.holds(path.destination.address)), default=None)
+        path.follow_links(SiteGateway(route.target, prefix=prefix))
 
 
 def _may_cross_direct_connect(path: PacketPath, vpc_id: str) -> bool:
