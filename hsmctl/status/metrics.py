@@ -12,18 +12,17 @@ from dataclasses import dataclass, field, replace
 from datetime import timedelta
 
 from hsmctl.base.clock import Clock
-from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Ok
+from hsmctl.base.errors import Conflict
+from hsmctl.base.evidence import value_or
+from hsmctl.status.problem_log import ProblemLog, ProblemLogs
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families, finding_families
+from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT
 from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
 def context_label(context_name: str) -> str:
-    """Return the value of the label `context`.
-
-    It is never empty, because Prometheus drops an empty label, and a dashboard then has nothing to choose.
-    """
-    return context_name or "default"
+    """Return the value of the label `context`, which is never empty."""
+    return context_name or UNNAMED_CONTEXT
 
 
 @dataclass(kw_only=True)
@@ -39,6 +38,10 @@ class MetricsCollector:
     """The name of the current context, for the readers in `regions` that name none."""
     seconds: float
     """Time limit of a collection."""
+    logs: ProblemLogs | None = None
+    """Where an exporter reports what has changed since the last collection."""
+    reads_clusters: bool = True
+    """False if `regions` read only unfinished work, because the clusters are left to probes."""
     unread: tuple[str, ...] = ()
     """The regions that the last collection could not read, each with the reason."""
     _last: MetricsCollection = field(default_factory=MetricsCollection)
@@ -53,21 +56,20 @@ class MetricsCollector:
         results = read_regions(self.regions, self.clock, self.seconds)
         all_failed = all(result.error for result in results)
         self.unread = tuple(f"{result.region} could not be read: {result.error}" for result in results if result.error)
+        places = tuple(map(self._region_metrics, results))
         last = self._last
         self._last = replace(
             last,
-            places=tuple(map(self._region_metrics, results)),
+            places=places,
             at=self.clock.now(),
             took=timedelta(seconds=self.clock.monotonic() - began),
             collections=last.collections + 1,
             failures=last.failures + all_failed,
         )
+        if self.logs:
+            for result, place in zip(results, places, strict=True):
+                self._report(result, self.logs.of(place.labels))
         return self._last
-
-    def errors(self) -> tuple[HsmctlError, ...]:
-        """Return the distinct errors that left facts of the last collection unknown."""
-        errors = (error for place in self._last.places for status in place.statuses for error in status.errors)
-        return tuple({str(error): error for error in errors}.values())
 
     def families(self) -> tuple[MetricFamily, ...]:
         """Return all metrics of the last collection, with its present age."""
@@ -82,6 +84,13 @@ class MetricsCollector:
         """
         return finding_families(self._last.places)
 
+    def _report(self, result: RegionStatus, log: ProblemLog) -> None:
+        log.note_work(result.unfinished)
+        if result.error:
+            log.note_failure(result.error)
+        elif self.reads_clusters:
+            log.note_clusters(value_or(result.outcome, ()))
+
     def _region_metrics(self, result: RegionStatus) -> RegionMetrics:
         """Return a region's labels with its clusters' statuses, or mark it as not read if that failed.
 
@@ -90,6 +99,17 @@ class MetricsCollector:
         region = result.region
         context = context_label(region.context or self.context)
         labels = {"environment": self.environment, "context": context, "region": region.name}
-        if isinstance(result.outcome, Ok):
-            return RegionMetrics(labels=labels, statuses=result.outcome.value, unfinished=result.unfinished)
-        return RegionMetrics(labels=labels, read=False, unfinished=result.unfinished)
+        return RegionMetrics(
+            labels=labels,
+            statuses=value_or(result.outcome, ()),
+            read=result.error is None,
+            is_collected=result.error is None or _are_named_clusters_gone(result),
+            unfinished=result.unfinished,
+        )
+
+
+def _are_named_clusters_gone(result: RegionStatus) -> bool:
+    """Return whether a region has failed only because AWS has none of the clusters that the settings name."""
+    error = result.error
+    named_ids = result.region.expected_ids
+    return isinstance(error, Conflict) and bool(named_ids) and all(name in error.what for name in named_ids)

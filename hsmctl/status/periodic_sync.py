@@ -1,7 +1,7 @@
 """Runs the sync checks that `metrics serve` and `metrics write` make with `--sync-every`.
 
 A check stores its result in the history, from which the next collection of metrics shows it; only messages about checks
-that could not run are returned.
+that went wrong are returned.
 
 Whether a cluster is due is read from that history too, so a recent check by an operator or another exporter counts,
 unless it saw less. Nobody is there to answer a prompt, so only stored passwords are used.
@@ -9,14 +9,17 @@ unless it saw less. Nobody is there to answer a prompt, so only stored passwords
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.errors import HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.secret_rounds import new_round
 from hsmctl.base.settings.hints import ADD_CLIENT
+from hsmctl.base.text_format import join_first_names
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import KMS_USER
@@ -28,8 +31,18 @@ from hsmctl.sync.checking.check_sources import is_only_counted
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.checking.request import Requirements
-from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check
+from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check, settled_exit
 from hsmctl.sync.rules.checking.result import EvidenceResult
+from hsmctl.sync.rules.evidence.cluster_evidence import SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+
+
+class _Attempt(NamedTuple):
+    """One try to check a cluster."""
+
+    round_began: datetime
+    """The next interval counts from here, so that neither this check nor those before it stretch the interval."""
+    ended: datetime
 
 
 class PeriodicSyncChecks(Service):
@@ -37,13 +50,21 @@ class PeriodicSyncChecks(Service):
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
-        self._attempts: dict[str, datetime] = {}
-        """When each cluster was last tried; an attempt that fails leaves nothing in the history."""
+        self._attempts: dict[str, _Attempt] = {}
+        """The last try of each cluster; one that fails leaves nothing in the history."""
+        self._due_at: dict[str, datetime] = {}
+        """When each cluster of the last round is due next."""
         self.results: dict[str, EvidenceResult] = {}
         """By cluster id, the results of the checks that were made with `require_keys`."""
 
     def run_due(
-        self, every: timedelta, until: float, only: Collection[str] | None = None, *, require_keys: bool = False
+        self,
+        every: timedelta,
+        until: float,
+        only: Collection[str] | None = None,
+        *,
+        require_keys: bool = False,
+        reports_failures: bool = False,
     ) -> Iterator[str]:
         """Check the clusters that are due, and yield a message for each check that could not run or was incomplete.
 
@@ -51,7 +72,10 @@ class PeriodicSyncChecks(Service):
             every: The interval after which a cluster is due again.
             until: The monotonic time at which to stop. No check starts unless the longest one so far would still fit.
             only: The ids of the clusters to consider; None for all of the context.
+            reports_failures: Whether to yield a message for each check that ran and did not pass too.
         """
+        round_began = self.clock.now()
+        self._due_at = {}
         try:
             deadline = min(until, end_of_limit(self.clock))
             clusters = run_within(
@@ -64,13 +88,21 @@ class PeriodicSyncChecks(Service):
         for cluster in clusters:
             if self.clock.monotonic() + longest_check >= until:
                 return  # the others are first next time
-            self._attempts[cluster.cluster_id] = self.clock.now()
+            self._due_at[cluster.cluster_id] = round_began + every
             began = self.clock.monotonic()
             try:
-                yield from self._check(cluster, min(until, end_of_limit(self.clock)), require_keys=require_keys)
+                deadline = min(until, end_of_limit(self.clock))
+                yield from self._check(cluster, deadline, require_keys=require_keys, reports_failures=reports_failures)
             except HsmctlError as error:
                 yield f"no sync check of {cluster.cluster_id}: {error}"
+            finally:
+                self._attempts[cluster.cluster_id] = _Attempt(round_began, self.clock.now())
             longest_check = max(longest_check, self.clock.monotonic() - began)
+
+    def seconds_until_due(self) -> float:
+        """Return the time until a cluster of the last round is due again; infinite if that round had none."""
+        now = self.clock.now()
+        return min(((due_at - now).total_seconds() for due_at in self._due_at.values()), default=math.inf)
 
     def _due_clusters(self, every: timedelta, only: Collection[str] | None) -> list[Cluster]:
         """Return the clusters whose HSMs can differ and were not checked lately, the longest unchecked first."""
@@ -85,6 +117,7 @@ class PeriodicSyncChecks(Service):
             and (only is None or cluster.cluster_id in only)
         ]
         ages = {cluster.cluster_id: self._time_since_check(cluster, every) for cluster in clusters}
+        self._due_at = {cluster_id: self.clock.now() + every - age for cluster_id, age in ages.items()}
         due = [cluster for cluster in clusters if ages[cluster.cluster_id] >= every]
         return sorted(due, key=lambda cluster: ages[cluster.cluster_id], reverse=True)
 
@@ -100,7 +133,10 @@ class PeriodicSyncChecks(Service):
         checks = [check for check in observations if Subject(Topic.USERS) in check.scope.subjects]
         check = last_sufficient_check(checks, self._listable_users(cluster, checks))
         listed_at = check.at if check and check.at < now + every else long_ago
-        return now - max(self._attempts.get(cluster.cluster_id, long_ago), listed_at)
+        attempt = self._attempts.get(cluster.cluster_id)
+        if attempt and listed_at <= attempt.ended:
+            return now - attempt.round_began
+        return now - listed_at
 
     def _listable_users(self, cluster: Cluster, checks: Sequence[Observation]) -> RequiredUsers:
         """Return the requirement that a check has left out no keys which this process can list."""
@@ -109,7 +145,7 @@ class PeriodicSyncChecks(Service):
         without_password = [user for user in unlisted_users if not logins.find(cluster.cluster_id, user).is_stored]
         return RequiredUsers.of(self._stored_users(cluster) or logins.named_users(cluster.cluster_id), without_password)
 
-    def _check(self, cluster: Cluster, deadline: float, *, require_keys: bool) -> Iterator[str]:
+    def _check(self, cluster: Cluster, deadline: float, *, require_keys: bool, reports_failures: bool) -> Iterator[str]:
         """Check a cluster as the users whose passwords are stored, and yield a message for each other user.
 
         Raises UsageError if no useful check is possible: the cluster has no client host, its settings name no crypto
@@ -128,6 +164,8 @@ class PeriodicSyncChecks(Service):
             result = self.use(SyncChecks).check_unattended(cluster, Requirements(listed_keys=require_keys), deadline)
         if require_keys:
             self.results[cluster.cluster_id] = result
+        if reports_failures and settled_exit(result.report) is not ExitCode.OK:
+            yield f"the sync check of {cluster.cluster_id} did not pass: {_failure_reasons(result.report)}"
         for user in named_users:
             if user not in stored_users:
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"
@@ -144,3 +182,9 @@ class PeriodicSyncChecks(Service):
         """Return the crypto users that the cluster's settings name, if their passwords are stored."""
         users = self.connection.logins.named_users(cluster.cluster_id)
         return [user for user in users if self.connection.logins.find(cluster.cluster_id, user).is_stored]
+
+
+def _failure_reasons(report: CoverageReport) -> str:
+    """Return a check's worst problem, and what else it could not see, which that problem would otherwise hide."""
+    unseen = [finding.sentence for finding in report.problems[1:] if finding.severity is SyncSeverity.UNSEEN]
+    return join_first_names([report.headline, *unseen], 3)

@@ -10,7 +10,6 @@ to AWS.
 
 from __future__ import annotations
 
-import logging
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import copy_context
@@ -18,14 +17,15 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import cached_property, partial
 from threading import Condition, Lock, Thread
-from typing import NamedTuple
 
 from hsmctl.base.clock import Clock
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.status.batch_reader import BatchReader
+from hsmctl.status.io.known_clusters import KnownClusters
+from hsmctl.status.problem_log import ProblemLog
 from hsmctl.status.rules.metrics import MetricFamily
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.rules.targets import BATCH
+from hsmctl.status.rules.targets import BATCH, RequestQuota
 
 LISTING = ""
 """A name that is requested like a cluster id, and stands for the list of the region's clusters."""
@@ -35,8 +35,6 @@ _LISTING_SECONDS = 300.0
 _MOST_CLUSTERS = 10_000
 _MOST_WAITING = 8
 """Requests that may wait for a first result; further ones are answered at once."""
-
-_logger = logging.getLogger("hsmctl.metrics")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +60,9 @@ class RegionCollector:
         clock: Clock,
         every: float,
         batch: int = BATCH,
+        *,
+        log: ProblemLog,
+        known: KnownClusters | None = None,
     ) -> None:
         """Create the collector; its thread starts with the first request.
 
@@ -69,10 +70,13 @@ class RegionCollector:
             reader: Creates the `BatchReader` when it is first needed.
             every: The seconds between two readings of a cluster.
             batch: The most clusters to read at a time.
+            known: Where the last listing is kept for the next process.
         """
         self.labels = labels
-        self.listed: Sequence[str] | None = None
+        self.listed = known.read() if known else None
         """The clusters of the last listing that succeeded."""
+        self._log = log
+        self._known = known
         self._new_reader = reader
         self._clock = clock
         self._context = copy_context()  # with the time limit; requests for probes come on other threads
@@ -193,7 +197,7 @@ class RegionCollector:
         except HsmctlError as error:
             statuses = {}
             answered = False
-            self._log(logging.WARNING, f"not read: {error}")
+            self._log.note_failure(error)
         ended = self._clock.now()
         took = timedelta(seconds=self._clock.monotonic() - began)
         interval = self._every
@@ -207,31 +211,20 @@ class RegionCollector:
 
     def _read(self, names: Sequence[str]) -> dict[str, ClusterStatus]:
         if LISTING in names:
-            self.listed = self._reader.cluster_ids()
+            cluster_ids = self._reader.cluster_ids()
+            if self._known and cluster_ids != self.listed:
+                self._known.write(cluster_ids)
+            self.listed = cluster_ids
+            self._log.note_clusters((), expected_ids=())
             return {}
         statuses = self._reader.read(names)
-        self._log(logging.INFO, f"clusters read: {len(statuses)}")
-        if missing := sorted({*names} - statuses.keys()):
-            self._log(logging.WARNING, f"not found: {', '.join(missing)}")
-        errors_by_reason = {error.why or error.what: error for status in statuses.values() for error in status.errors}
-        for error in errors_by_reason.values():
-            self._log(logging.WARNING, f"unknown: {error}")
+        known_as_gone = {name for name, reading in self._results.items() if reading.read and not reading.status}
+        self._log.note_clusters([*statuses.values()], {*names} - known_as_gone)
         return statuses
 
     @cached_property
     def _reader(self) -> BatchReader:
         return self._new_reader()
-
-    def _log(self, level: int, text: str) -> None:
-        _logger.log(level, "%s/%s: %s", self.labels["context"], self.labels["region"], text, extra=self.labels)
-
-
-class RequestQuota(NamedTuple):
-    """What AWS counts requests by."""
-
-    account: str
-    region: str
-    service: str
 
 
 class Pacing:
@@ -244,6 +237,11 @@ class Pacing:
         self._free_at: dict[RequestQuota, float] = {}
         self._sent: Counter[RequestQuota] = Counter()
         self._waited: dict[RequestQuota, float] = defaultdict(float)
+
+    def count(self, quota: RequestQuota) -> None:
+        """Count a request that is not paced."""
+        with self._lock:
+            self._sent[quota] += 1
 
     def wait(self, quota: RequestQuota) -> None:
         """Sleep until the next request may be sent. S3 allows thousands a second, so its requests are only counted."""
@@ -263,6 +261,8 @@ class Pacing:
             sent = tuple((quota._asdict(), number) for quota, number in self._sent.items())
             waited = tuple((quota._asdict(), seconds) for quota, seconds in self._waited.items())
         return (
-            MetricFamily("hsmctl_aws_requests", "Requests to AWS for probes and discovery.", sent, counts=True),
+            MetricFamily(
+                "hsmctl_aws_requests", "Requests to AWS for collections, probes and discovery.", sent, counts=True
+            ),
             MetricFamily("hsmctl_aws_pacing_seconds", "Time that requests waited for --rate.", waited, counts=True),
         )

@@ -165,7 +165,7 @@ def break_things(cloud: Cloud, query: Query) -> None:
     alerts = Counter((each["metric"]["alertname"], each["metric"].get("region")) for each in query("ALERTS"))
     print(f"  {others(query)}; pending or firing: {dict(alerts)}")
     panels = json.loads(subprocess.check_output([HSMCTL, "metrics", "dashboard"]))["panels"]
-    filled = sum(bool(query(re.sub(r"\$\w+", ".*", panel["targets"][0]["expr"]))) for panel in panels)
+    filled = sum(bool(query(re.sub(r"\$[a-z]+", ".*", panel["targets"][0]["expr"]))) for panel in panels)
     print(f"  {filled} of {len(panels)} queries of the dashboard have data")
 
 

@@ -83,7 +83,7 @@ def test_a_report_does_not_replace_the_key_that_signs_it(folder: Path) -> None:
         "posture snapshot --out now.json",
         "sync check --save-baseline keys.json",
         "metrics write hsmctl.prom",
-        *(f"metrics {name} --out file" for name in ("container", "dashboard", "rules", "targets")),
+        *(f"metrics {name} --out file" for name in ("container", "dashboard", "deployment", "rules", "targets")),
     ],
 )
 def test_a_command_replaces_its_earlier_output(folder: Path, line: str) -> None:

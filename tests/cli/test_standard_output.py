@@ -31,6 +31,7 @@ CASES = {
     "metrics dashboard": ("", "{"),
     "metrics container": ("", "# In a checkout"),
     "metrics cronjob": ("", "# A Kubernetes CronJob"),
+    "metrics deployment": ("", "# A Kubernetes Deployment"),
     "cluster init csr": ("", "the CSR"),
     "doctor": ("--no-assumptions", "{"),
     "ui": ("--screenshot help", "<svg"),

@@ -116,7 +116,7 @@ def test_an_alert_names_each_certificate_and_clears_after_its_renewal():
             ) as prometheus:
                 wait_for(lambda: firing(prometheus).keys() == {"client app1", "stored www-2027"})
                 for about, description in firing(prometheus).items():
-                    assert f"certificate {about}" in description
+                    assert about.split()[-1] in description
                 check_unchanged_rules(prometheus)
 
                 follow("hardening", "Renew a client certificate")

@@ -20,7 +20,7 @@ def test_serve_listens_on_this_machine_and_prints_what_it_could_not_read() -> No
     ran = hsmctl(world, "metrics", "serve", "--listen", "127.0.0.1:0", "--count", "2", "--every", "1m")
     assert (ran.code, ran.out) == (ExitCode.OK, "")
     assert ran.err.startswith("metrics at http://127.0.0.1:")
-    assert ran.err.count("unknown: kms:DescribeCustomKeyStores denied: no policy") == 2
+    assert ran.err.count("unknown: KMS stores: kms:DescribeCustomKeyStores denied: no policy") == 1
 
 
 def test_a_file_is_written_even_if_aws_does_not_answer(tmp_path: Path) -> None:

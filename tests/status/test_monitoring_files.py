@@ -63,6 +63,14 @@ def test_logs_are_json_without_secrets():
     assert "hunter" not in ran.err
 
 
+def test_the_sentences_in_metrics_have_no_secrets():
+    world = World()
+    world.estate.stores_error = Denied("kms denied", 'password="hunter two"')
+    metrics = hsmctl(world, "metrics", "write", "-").out
+    assert "kms denied" in metrics
+    assert "hunter" not in metrics
+
+
 def test_a_unit_for_nobody_needs_no_home(monkeypatch):
     monkeypatch.setattr(sys, "argv", ["/bin/true"])
     lines = hsmctl(World(), "metrics", "unit", "--serve", "--user", "nobody", "--", "--probe-only").out.splitlines()

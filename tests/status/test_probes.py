@@ -1,6 +1,7 @@
 """Probes, discovery and pacing of an exporter."""
 
 import json
+import logging
 from contextlib import closing
 from dataclasses import replace
 from threading import Event
@@ -15,8 +16,9 @@ from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.status.batch_reader import SLOW_SECONDS, BatchReader
 from hsmctl.status.io.prometheus import serve_in_background
 from hsmctl.status.probes import Probes
-from hsmctl.status.region_collector import FORGET_SECONDS, Pacing, RegionCollector, RequestQuota
-from hsmctl.status.rules.targets import region_targets
+from hsmctl.status.problem_log import ProblemLog
+from hsmctl.status.region_collector import FORGET_SECONDS, Pacing, RegionCollector
+from hsmctl.status.rules.targets import RequestQuota, region_targets
 from hsmctl.status.status import StatusChecks, StatusOptions
 
 OTHER = "cluster-zzzzzzzzzzz"
@@ -26,7 +28,8 @@ LONG = 60
 def probes(**worlds):
     def collector(region, world):
         labels = {"environment": "lab", "context": "prod", "region": region}
-        return RegionCollector(labels, lambda: BatchReader(world.hsmctl(), StatusOptions()), world.clock, 60)
+        log = ProblemLog(labels, logging.getLogger(__name__).log)
+        return RegionCollector(labels, lambda: BatchReader(world.hsmctl(), StatusOptions()), world.clock, 60, log=log)
 
     regions = [collector(*each) for each in worlds.items()]
     return closing(Probes(clock=FakeClock(), regions=regions, pacing=Pacing(FakeClock(), 10), exporters=()))

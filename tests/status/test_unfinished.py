@@ -93,9 +93,10 @@ def test_it_is_named_while_aws_does_not_answer():
 @pytest.mark.parametrize("make", [started, lambda world: with_operation(world, CLUSTER)])
 def test_metrics_have_it_once_with_its_command(make, tmp_path):
     hsmctl(make(World()), "metrics", "write", str(tmp_path / "a.prom"))
-    level, work = (line for line in (tmp_path / "a.prom").read_text().splitlines() if BEGUN in line)
+    level, work, words = (line for line in (tmp_path / "a.prom").read_text().splitlines() if BEGUN in line)
     assert level.startswith("hsmctl_finding_level{")
     assert RESUME in work
+    assert RESUME in words
 
 
 def test_probes_leave_out_only_what_a_cluster_shows():
@@ -108,7 +109,12 @@ def test_an_exporter_for_probes_serves_it_among_its_own_metrics():
     region = RegionReader("", REGION, tuple, lambda: connection.use(UnfinishedWorkFinder).read_unprobed(60))
     exporter = MetricsCollector(clock=connection.clock, regions=(region,), environment="aws", seconds=60)
     exporter.collect()
-    assert [each.name for each in exporter.unfinished_families()] == ["hsmctl_finding_level", "hsmctl_unfinished_work"]
+    assert [each.name for each in exporter.unfinished_families()] == [
+        "hsmctl_finding_level",
+        "hsmctl_unfinished_work",
+        "hsmctl_problem_info",
+        "hsmctl_region_collected",
+    ]
 
 
 def test_an_old_temporary_cluster_of_another_machine_is_named():

@@ -127,7 +127,7 @@ ROWS = (
     Row("kms store connect|create|delete|disconnect|repair", Keys.NONE, changes=["store"]),
     Row("kms store list|preflight|show", Keys.NONE),
     Row("login reset|status", Keys.NONE),
-    Row("metrics container|cronjob|dashboard|rules|targets|unit", Keys.NONE),
+    Row("metrics container|cronjob|dashboard|deployment|rules|targets|unit", Keys.NONE),
     Row("metrics serve", Keys.THROUGH_SYNC_CHECK),
     Row("metrics write", Keys.OF_ALL_USERS, finds={"written.prom --sync-every 5m --require-keys": "cards"}),
     Row("mtls deregister", Keys.NONE, changes=["0x01"]),

@@ -12,24 +12,25 @@ from __future__ import annotations
 
 import itertools
 import logging
-import math
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
-from threading import Thread
 from types import FrameType
 
 import click
 
+from hsmctl import __version__
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT
+from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
 from hsmctl.cli.parameters import OutputPath, Rare, split_names, timeout_option
@@ -38,7 +39,8 @@ from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
 from hsmctl.status.commands.json_logs import log_as_json
-from hsmctl.status.commands.monitoring_files import print_container, print_cronjob, print_dashboard, print_rules
+from hsmctl.status.commands.kubernetes import print_cronjob, print_deployment
+from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
 from hsmctl.status.commands.region_options import GRACE_SECONDS, HOST, region_readers
 from hsmctl.status.commands.systemd_units import CLOUDWATCH, check_publishing_interval, print_units
 from hsmctl.status.commands.targets import (
@@ -56,10 +58,13 @@ from hsmctl.status.io.prometheus import METRICS_FILE, serve_in_background, write
 from hsmctl.status.metrics import MetricsCollector, context_label
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.status.probes import Probes
+from hsmctl.status.problem_log import LogFunction, ProblemLogs
 from hsmctl.status.rules.cloudwatch import metric_data
 from hsmctl.status.rules.key_check import key_check_failure
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection
+from hsmctl.status.rules.targets import RequestQuota
 from hsmctl.status.status import StatusOptions
+from hsmctl.status.sync_schedule import ScheduledRegion, SyncSchedule
 
 _SUFFIX = ".prom"
 _SHORTEST_SYNC_LIMIT = 360.0
@@ -84,6 +89,22 @@ class MetricsWritten:
     places: int
     published: int
     """Values sent to CloudWatch."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Exporter:
+    """The parts of `metrics serve` that depend on the configuration."""
+
+    collector: MetricsCollector
+    probes: Probes
+    sync_schedule: SyncSchedule
+    publishers: Mapping[str, MetricPublisher]
+
+    def families(self) -> tuple[MetricFamily, ...]:
+        """Return the metrics of the page `/metrics`."""
+        build = MetricFamily("hsmctl_build_info", "The version of hsmctl; always 1.", (({"version": __version__}, 1),))
+        collected = self.collector.families() if self.collector.reads_clusters else self.collector.unfinished_families()
+        return build, *collected, *self.probes.families()
 
 
 @verb(
@@ -117,6 +138,7 @@ class MetricsWritten:
 @click.option(
     "--log-format", cls=Rare, type=click.Choice(["text", "json"]), default="text", show_default=True, help="Log format."
 )
+@click.option("--reload", cls=Rare, is_flag=True, help="Use changes of the configuration without a restart.")
 def serve_metrics(
     session: Session,
     listen: str,
@@ -133,61 +155,76 @@ def serve_metrics(
     host: bool,
     probe_only: bool,
     cloudwatch: bool,
+    reload: bool,
 ) -> int:
     """Run a Prometheus exporter; by default it listens only on localhost.
 
     The results of `hsmctl status` are collected in the background, so a scrape never waits for AWS;
     hsmctl_collection_age_seconds gives their age. There is no login and no TLS: anyone who can reach the port
-    can read the ids of your clusters. `hsmctl help fleets` explains /probe and /targets.
+    can read the ids and the problems of your clusters. `hsmctl help fleets` explains /probe and /targets.
 
     To use the node exporter instead of another port, use `metrics write`.
     """
     address, port = _parse_listen_address(listen)
     if cloudwatch:
         check_publishing_interval(every, probe_only=probe_only)
-    publishers = _build_publishers(session, contexts) if cloudwatch else {}
-    code = ExitCode.OK
     log = _log_function(session, log_format)
+    logs = ProblemLogs(log)
     options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host)
-    collector = _build_collector(session, regions, contexts, options, clusters=not probe_only)
-    places = selected_places(session, regions, contexts)
-    probes = build_probes(session, places, options, exporters, every=every, rate=rate)
-    sync_checks = [session.open_connection(place).use(PeriodicSyncChecks) for place in places if sync_every]
-    sync_limit = _sync_limit()
-    sync_thread: Thread | None = None
 
-    def check_keys() -> None:
-        with apply_limit(sync_limit):
-            for text in _run_due_checks(sync_checks, timedelta(seconds=sync_every), probes if probe_only else None):
-                log(logging.WARNING, text)
+    def build(session: Session) -> _Exporter:
+        places = selected_places(session, regions, contexts)
+        probes = build_probes(session, places, options, exporters, logs, every=every, rate=rate, keeps_targets=True)
+        scheduled_regions = [
+            ScheduledRegion(
+                checks=session.open_connection(place).use(PeriodicSyncChecks),
+                cluster_ids=region.probed_cluster_ids if probe_only else None,  # other exporters have the rest
+            )
+            for place, region in zip(places, probes.regions, strict=True)
+            if sync_every
+        ]
+        interval = timedelta(seconds=sync_every)
+        return _Exporter(
+            collector=_build_collector(
+                session,
+                regions,
+                contexts,
+                options,
+                clusters=not probe_only,
+                logs=logs,
+                count_request=probes.pacing.count,
+            ),
+            probes=probes,
+            sync_schedule=SyncSchedule(
+                regions=scheduled_regions, every=interval, longest_pause=every, limit=_sync_limit(), log=log
+            ),
+            publishers=_build_publishers(session, contexts) if cloudwatch else {},
+        )
 
-    def families() -> tuple[MetricFamily, ...]:
-        if probe_only:
-            return *collector.unfinished_families(), *probes.families()
-        return *collector.families(), *probes.families()
-
-    with (
-        _until_sigterm(),
-        closing(probes),
-        serve_in_background(address, port, families, probes) as (bound_address, bound_port),
-    ):
-        log(logging.INFO, f"metrics at http://{bound_address}:{bound_port}/metrics, collected every {every:g} s")
+    code = ExitCode.OK
+    with _until_sigterm(), ExitStack() as running:
+        watch = _ConfigurationWatch(session, build, log)
+        exporter = build(session)
+        running.enter_context(closing(exporter.probes))
+        address, port = running.enter_context(serve_in_background(address, port, exporter.families, exporter.probes))
+        log(logging.INFO, f"metrics at http://{address}:{port}/metrics, collected every {every:g} s")
         for _ in _rounds(session.without_context.clock, every, count):
-            collection = collector.collect()
-            for text in (*collector.unread, *(f"unknown: {error}" for error in collector.errors())):
-                log(logging.WARNING, text)
+            if reload and (successor := watch.build_if_changed()):
+                exporter.sync_schedule.stop()
+                running.close()
+                exporter = successor
+                running.enter_context(closing(exporter.probes))
+                running.enter_context(serve_in_background(address, port, exporter.families, exporter.probes))
+            collection = exporter.collector.collect()
             try:
-                _publish(publishers, collection)
+                _publish(exporter.publishers, collection)
                 code = ExitCode.OK
             except HsmctlError as error:
                 failure = join_text("; ", ("metrics were not published: " + str(error), error.hint))
                 log(logging.ERROR, session.out.runnable(failure))
                 code = error.exit_code
-            if sync_checks and not (sync_thread and sync_thread.is_alive()):
-                sync_thread = Thread(target=check_keys, name="sync checks", daemon=True)
-                sync_thread.start()
-        if sync_thread:
-            sync_thread.join()
+            exporter.sync_schedule.keep_running()
+        exporter.sync_schedule.stop()
     return code
 
 
@@ -279,21 +316,45 @@ noun = Noun(
     print_dashboard,
     print_units,
     print_container,
+    print_deployment,
     print_cronjob,
 )
 
 
-def _run_due_checks(
-    sync_checks: Sequence[PeriodicSyncChecks], every: timedelta, probes: Probes | None
-) -> Iterator[str]:
-    """Run the due sync checks of each region, and yield a message for each that could not run.
+class _ConfigurationWatch:
+    """Notices when the configuration, or a file of AWS that the environment names, has changed, for `--reload`."""
 
-    Args:
-        probes: If given, only the clusters that this exporter is probed for are checked; other exporters have the rest.
-    """
-    for index, checks in enumerate(sync_checks):
-        only = probes.regions[index].probed_cluster_ids() if probes else None
-        yield from checks.run_due(every, math.inf, only)
+    def __init__(self, session: Session, build: Callable[[Session], _Exporter], log: LogFunction) -> None:
+        self._session = session
+        self._build = build
+        self._log = log
+        self._contents = self._read_files()
+
+    def build_if_changed(self) -> _Exporter | None:
+        """Return an exporter for a changed configuration. One that is unusable is tried again at the next call."""
+        contents = self._read_files()
+        if contents == self._contents:
+            return None
+        try:
+            exporter = self._build(replace(self._session))  # a copy has no connection yet
+        except HsmctlError as error:
+            self._log(logging.ERROR, f"the changed configuration is not used: {error}")
+            return None
+        self._contents = contents
+        self._log(logging.INFO, "the configuration has changed, and is used now")
+        return exporter
+
+    def _read_files(self) -> dict[Path, bytes]:
+        environ = self._session.environ
+        aws_files = [
+            Path(environ[name]) for name in ("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE") if name in environ
+        ]
+        contents = {}
+        for path in (config_path(environ), *aws_files):
+            with suppress(OSError):
+                if path.is_file():
+                    contents[path] = sha256(path.read_bytes()).digest()
+        return contents
 
 
 def _check_before_writing(
@@ -320,11 +381,11 @@ def _sync_limit() -> TimeLimit:
     return TimeLimit(typed=max(typed, _SHORTEST_SYNC_LIMIT))
 
 
-def _log_function(session: Session, log_format: str) -> Callable[[int, str], None]:
+def _log_function(session: Session, log_format: str) -> LogFunction:
     """Return a function that reports a message of the exporter, given its log level and text."""
     if log_format == "json":
         return log_as_json().log
-    return lambda _level, text: session.out.say(text)
+    return lambda _level, text, **_: session.out.say(text)
 
 
 def _exit_code(written: MetricsWritten) -> ExitCode:
@@ -336,12 +397,21 @@ def _exit_code(written: MetricsWritten) -> ExitCode:
 
 
 def _build_collector(
-    session: Session, regions: str | None, contexts: str | None, options: StatusOptions, *, clusters: bool = True
+    session: Session,
+    regions: str | None,
+    contexts: str | None,
+    options: StatusOptions,
+    *,
+    clusters: bool = True,
+    logs: ProblemLogs | None = None,
+    count_request: Callable[[RequestQuota], None] | None = None,
 ) -> MetricsCollector:
     connection = session.connection
     return MetricsCollector(
         clock=connection.clock,
-        regions=region_readers(session, regions, contexts, options, clusters=clusters),
+        regions=region_readers(session, regions, contexts, options, clusters=clusters, count_request=count_request),
+        reads_clusters=clusters,
+        logs=logs,
         environment=connection.context.environment,
         context=connection.context.name,
         seconds=options.seconds + GRACE_SECONDS,

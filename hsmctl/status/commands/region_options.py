@@ -19,6 +19,7 @@ from hsmctl.cli.suggestions import shell_context_of
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.targets import RequestQuota
 from hsmctl.status.status import RegionReader, StatusChecks, StatusOptions
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 
@@ -35,6 +36,7 @@ def region_readers(
     *,
     clusters: bool = True,
     every_check: bool = False,
+    count_request: Callable[[RequestQuota], None] | None = None,
 ) -> list[RegionReader]:
     """Return a reader for each selected region of each selected context.
 
@@ -47,6 +49,7 @@ def region_readers(
             work is read that belongs to no probed cluster.
         every_check: Whether to check keys and client hosts too (`--all`). Passwords are prompted for now, and only if
             no region is named.
+        count_request: Is called before each request to AWS.
     """
     connections = {name: session.connection_to(name) for name in split_names(contexts)} or {"": session.connection}
     options = replace(options, skips_missing=True)
@@ -58,6 +61,8 @@ def region_readers(
             if region:
                 regional_connection = session.connection_in_region(connection, region)
             account = regional_connection.account  # made here, not in the worker threads
+            if count_request:
+                _count_requests(regional_connection, count_request)
             # A command that ends after one result may cache AWS's responses; one that keeps running may not.
             if session.reads_once:
                 # From here on, each distinct request is sent only once.
@@ -86,6 +91,12 @@ def region_readers(
                 RegionReader(context, account.region, read_statuses, read_unfinished, shell_context, expected_ids)
             )
     return readers
+
+
+def _count_requests(connection: Connection, count_request: Callable[[RequestQuota], None]) -> None:
+    account_id = connection.context.account_id or ""
+    region = connection.account.region
+    connection.aws.before_request = lambda service: count_request(RequestQuota(account_id, region, service))
 
 
 def _prepare_every_check(

@@ -6,6 +6,7 @@ several exporters. This command prints these targets for Prometheus's file disco
 
 from __future__ import annotations
 
+import logging
 import re
 from contextlib import closing
 from functools import partial
@@ -22,10 +23,12 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.commands.monitoring_files import OUT, show_file
+from hsmctl.status.io.known_clusters import KnownClusters
 from hsmctl.status.metrics import context_label
 from hsmctl.status.probes import Probes
-from hsmctl.status.region_collector import Pacing, RegionCollector, RequestQuota
-from hsmctl.status.rules.targets import BATCH
+from hsmctl.status.problem_log import ProblemLogs
+from hsmctl.status.region_collector import Pacing, RegionCollector
+from hsmctl.status.rules.targets import BATCH, RequestQuota
 from hsmctl.status.status import StatusOptions
 
 ADDRESS = "127.0.0.1:9555"
@@ -68,7 +71,9 @@ def print_targets(
     """
     places = selected_places(session, regions, contexts)
     options = StatusOptions()
-    with closing(build_probes(session, places, options, exporters, every=current_limit().seconds, rate=RATE)) as probes:
+    logs = ProblemLogs(logging.getLogger("hsmctl.metrics").log)
+    probes = build_probes(session, places, options, exporters, logs, every=current_limit().seconds, rate=RATE)
+    with closing(probes):
         targets = probes.targets(ADDRESS, max(1.0, seconds_left()))
     unlisted_regions = [target.labels["instance"] for target in targets if "__param_cluster" not in target.labels]
     for name in unlisted_regions:
@@ -101,9 +106,11 @@ def build_probes(
     places: list[Settings],
     options: StatusOptions,
     exporters: str | None,
+    logs: ProblemLogs,
     *,
     every: float,
     rate: float,
+    keeps_targets: bool = False,
 ) -> Probes:
     """Build the object that answers probes for these places. Nothing is read until a probe arrives.
 
@@ -111,6 +118,7 @@ def build_probes(
         exporters: The value of --exporters.
         every: The seconds between two readings of a cluster.
         rate: The requests per second for all exporters together; this one gets an equal share.
+        keeps_targets: Whether a region that cannot be listed keeps the targets that an earlier process found.
     """
     clock = session.without_context.clock
     addresses = exporter_addresses(exporters)
@@ -126,7 +134,8 @@ def build_probes(
             "region": context.region or "",
         }
         reader = partial(_paced_reader, session, place, options, pacing)
-        regions.append(RegionCollector(labels, reader, clock, every, batch))
+        known = KnownClusters(place) if keeps_targets else None
+        regions.append(RegionCollector(labels, reader, clock, every, batch, log=logs.of(labels), known=known))
     return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)
 
 

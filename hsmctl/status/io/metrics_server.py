@@ -3,8 +3,8 @@
 The server of `prometheus_client` has no limits: a client that connects and sends nothing takes a thread forever.
 `LimitedServer` limits the number of connections and their duration.
 
-`ProbePages` adds `/probe` (the metrics of one cluster or region), `/targets` (Prometheus's HTTP discovery) and
-`/runbook` (the page that alerts link to).
+`ProbePages` adds `/probe` (the metrics of one cluster or region), `/targets` (Prometheus's HTTP discovery),
+`/runbook` (the page that alerts link to) and `/healthz` (whether the process answers).
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ _TEXT = "text/plain; version=0.0.4; charset=utf-8"
 
 @dataclass(frozen=True, slots=True)
 class ProbePages:
-    """A WSGI application for `/probe`, `/targets` and `/runbook`; the application `rest` answers other paths."""
+    """A WSGI application for the pages beside `/metrics`; the application `rest` answers other paths."""
 
     probes: Probes
     exposition: Callable[[Sequence[MetricFamily]], bytes]
@@ -146,6 +146,8 @@ class ProbePages:
                 return "application/json", json.dumps(json_value(targets)).encode()
             case "/runbook":
                 return "text/html; charset=utf-8", _runbook_html().encode()
+            case "/healthz":
+                return _TEXT, b"ok\n"
             case _:
                 return None
 
@@ -169,5 +171,6 @@ def _runbook_html() -> str:
     """Return the manual's runbook as HTML, with an anchor for each alert."""
     text = escape(manual_text("runbook"))
     text = re.sub(r"(?m)^#+ (\w+)\n", lambda heading: f'<h2 id="{heading[1].lower()}">{heading[1]}</h2>', text)
+    text = re.sub(r"\[([^]]+)\]\(([\w-]+)\.md[^)]*\)", r"\1 (`hsmctl help \2`)", text)
     text = re.sub(r"`([^`]+)`", r"<code>\1</code>", text)
     return f'<!doctype html><title>hsmctl runbook</title><body style="white-space: pre-wrap">{text}</body>'

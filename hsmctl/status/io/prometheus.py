@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.output_files import STANDARD_OUTPUT, FileKind, write_output
 from hsmctl.base.text_file import LARGEST_DOCUMENT, read_text
+from hsmctl.cli.logs import redacted
 from hsmctl.status.probes import WAITING, Probes
 from hsmctl.status.rules.metrics import MetricFamily, add_file_label
 
@@ -126,10 +127,15 @@ def _to_library_metric(family: MetricFamily) -> Metric:
     names = list(dict.fromkeys(name for labels, _ in family.samples for name in labels))
     metric: Metric = kind(family.name, family.says, labels=names)
     for labels, value in family.samples:
-        metric.add_metric([_escape_surrogates(labels.get(name, "")) for name in names], value)  # type: ignore[attr-defined]
+        metric.add_metric([_label_text(name, labels.get(name, "")) for name in names], value)  # type: ignore[attr-defined]
     return metric
 
 
-def _escape_surrogates(text: str) -> str:
-    """Escape the surrogates that stand for bytes of another encoding, because the format is UTF-8."""
+def _label_text(name: str, text: str) -> str:
+    """Escape the surrogates that stand for bytes of another encoding, because the format is UTF-8.
+
+    A problem's sentence can quote another program's error, so it is redacted like the log.
+    """
+    if name == "what":
+        text = redacted(text)
     return text.encode(errors="backslashreplace").decode()

@@ -7,6 +7,9 @@ watch the monitoring itself.
 
 One problem should raise one alert. A missing key, for example, has the fast alert CloudHsmKeyMissing, so the general
 CloudHsmNotInSync excludes that cause.
+
+`recordings.py` keeps an alert firing while its facts cannot be read. An alert's words are annotations, which it looks
+up at each evaluation. They are never labels, because other labels would make it another alert.
 """
 
 from __future__ import annotations
@@ -14,21 +17,30 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
+from textwrap import indent
 
+from hsmctl.base.command import Blank, Command
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT
+from hsmctl.status.rules.recordings import (
+    PODLESS_EXPORTER,
+    PROBLEM,
+    RECORDINGS,
+    SILENT_CLUSTER,
+    STALE_SECONDS,
+    kept_while_unseen,
+)
 
 OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance `127.0.0.1:9555` }}/runbook"
 """The template for the URL of the runbook page that every exporter serves."""
-_FINDING_DESCRIPTION = (
-    "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}: {{ $labels.topic }} {{ $labels.about }}"
-)
-_CLUSTER_DESCRIPTION = "{{ $labels.cluster }} {{ $labels.name }} in {{ $labels.region }}"
+_NAME = "{{ or $labels.name $labels.cluster $labels.context }}"
+_CLUSTER = "{{ with $labels.name }}{{ . }}, {{ end }}{{ or $labels.cluster $labels.context }} in {{ $labels.region }}"
+_EXPORTER = "{{ or $labels.exporter $labels.instance $labels.job }}"
 _DEDICATED_CAUSES = {
     (StatusTopic.KEYS, StatusSeverity.CRITICAL): (Cause.MISSING, Cause.LASTING_GAP),
     (StatusTopic.REACH, StatusSeverity.WARNING): (Cause.LINK_DOWN,),
 }
 """By topic and severity, the causes that have an alert of their own, and that general alerts exclude."""
-_TARGET_DESCRIPTION = "{{ or $labels.instance $labels.exporter $labels.job }} {{ $labels.region }}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +88,30 @@ class FindingAlert:
                 expression += f" unless ignoring (cause, hsm) {_problem_selector(topic, causes)}"
         return expression
 
+    def description(self, severity: StatusSeverity) -> str:
+        """Return the template for what is wrong and what to do. An older exporter has no words for that.
+
+        `printf` quotes the labels, so the label of a key stays text in the query. The value of an alert that is only
+        kept is the time since when its facts are unseen, and any other value is a level.
+        """
+        labels = ("job", "instance", "region", "cluster", "topic", "about")
+        matchers = [*(f"{label}=%q" for label in labels), f'level="{severity}"']
+        if self.cause:
+            matchers.append(f'cause="{self.cause}"')
+        values = " ".join(f"$labels.{label}" for label in labels)
+        look_up = f"{{{{ with printf `{PROBLEM}{{{','.join(matchers)}}}` {values} | query }}}}"
+        unseen = "{{ if gt $value 3.0 }} Not seen since {{ $value | printf `%.0f` | humanizeTimestamp }}.{{ end }}"
+        words = "{{ . | first | label `what` }}." + unseen + " Next: {{ . | first | label `next` }}"
+        without_words = "{{ $labels.topic }} {{ $labels.about }}." + unseen + " Next: " + _command("status")
+        return _CLUSTER + ": " + look_up + words + "{{ else }}" + without_words + "{{ end }}"
+
+
+def _command(verb: str) -> str:
+    """Return the template for a command about an alert's cluster, or about its region if it has no cluster."""
+    context = f"{{{{ if ne $labels.context `{UNNAMED_CONTEXT}` }}}} --context {{{{ $labels.context }}}}{{{{ end }}}}"
+    command = Command(verb, cluster=Blank("{{- with $labels.cluster }} {{ . }}{{ end }}"))
+    return command + context + " --region {{ $labels.region }}"
+
 
 def _problem_selector(topic: StatusTopic, causes: tuple[Cause, ...]) -> str:
     return f'hsmctl_problem_level{{topic="{topic}",cause=~"{"|".join(causes)}"}}'
@@ -105,60 +141,138 @@ FINDING_ALERTS = (
     FindingAlert("CloudHsmUnknown", "A fact about a cluster cannot be read", tuple(_T), "15m", (_S.UNKNOWN,)),
 )
 
-MONITORING_ALERTS = (
-    ("HsmctlNotRead", "A cluster or region cannot be read", "hsmctl_probe_success == 0 or hsmctl_place_read == 0"),
-    ("HsmctlStale", "Metrics are older than 15 minutes", "time() - hsmctl_collection_time_seconds > 900"),
-    ("HsmctlExporterDown", "An exporter does not answer", 'min by (job, exporter) (up{job=~"hsmctl.*"}) == 0'),
-    ("HsmctlNoMetrics", "No cluster is monitored", "absent(hsmctl_cluster_level)"),
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Rule:
+    """One alerting rule; `summary` and `description` are templates."""
+
+    name: str
+    condition: str
+    summary: str
+    description: str
+    after: str = "10m"
+    severity: StatusSeverity = StatusSeverity.WARNING
+    is_kept: bool = True
+    """Whether its condition needs an exporter's series, so that it must be kept while these are absent."""
+
+
+_CLUSTERS_OF_TARGET = (
+    "{{ range printf `" + SILENT_CLUSTER + "{job=%q,instance=%q,region=~%q}` $labels.job $labels.instance"
+    " (or $labels.region `.*`) | query }} {{ or .Labels.name .Labels.cluster }}{{ else }} none known{{ end }}"
 )
-"""Name, summary and expression of the alerts about the monitoring itself."""
+_DOWN_BY_EXPORTER = 'min by (job, exporter) (up{job=~"hsmctl.*",exporter!=""}) == 0'
+_FAILED_JOBS = (
+    'kube_job_status_start_time{job_name=~"hsmctl-sync-check.*"}'
+    ' and on (namespace, job_name) kube_job_failed{condition="true"} == 1'
+)
+_MONITORING_RULES = (
+    _Rule(
+        name="HsmctlNotRead",
+        condition="hsmctl_probe_success == 0 or hsmctl_place_read == 0",
+        summary="A cluster or region cannot be read",
+        description=f"{{{{ $labels.instance }}}} cannot read {{{{ $labels.region }}}}. Clusters:{_CLUSTERS_OF_TARGET}."
+        f" The log of {_EXPORTER} has the reason. Next: " + _command("status"),
+    ),
+    _Rule(
+        name="HsmctlStale",
+        condition=f"time() - hsmctl_collection_time_seconds > {STALE_SECONDS}",
+        summary="Metrics are older than 15 minutes",
+        description=f"{_EXPORTER} has old metrics. Clusters:{_CLUSTERS_OF_TARGET}."
+        " Next, on that host: systemctl status 'hsmctl-metrics.*'",
+    ),
+    # An exporter with probes is a target of two jobs. Only the job of the probes names it in a label, and alerts.
+    _Rule(
+        name="HsmctlExporterDown",
+        condition=f'{_DOWN_BY_EXPORTER} or min by (job) (up{{job=~"hsmctl.*",exporter=""}} == 0 unless on (instance)'
+        f' label_replace({_DOWN_BY_EXPORTER}, "instance", "$1", "exporter", "(.+)") or {PODLESS_EXPORTER})',
+        summary="An exporter does not answer",
+        description="No answer from{{ with $labels.exporter }} {{ . }}{{ else }}"
+        '{{ range printf `up{job=%q,exporter=""} == 0` $labels.job | query }} {{ .Labels.instance }}'
+        "{{ else }} {{ $labels.job }}{{ end }}{{ end }}. Clusters:"
+        "{{ range printf `" + SILENT_CLUSTER + "{job=%q,exporter=%q} == 1` $labels.job $labels.exporter | query }}"
+        " {{ or .Labels.name .Labels.cluster }}{{ else }} none known{{ end }}."
+        " Next, on that host: systemctl status hsmctl-metrics.service;"
+        " in Kubernetes: kubectl describe pods -l app.kubernetes.io/instance={{ $labels.job }}",
+        is_kept=False,
+    ),
+    _Rule(
+        name="HsmctlNoMetrics",
+        condition="absent(hsmctl_cluster_level)",
+        summary="No cluster is monitored",
+        description="Prometheus has no metrics of any cluster. Next, compare its targets with: hsmctl help fleets",
+        is_kept=False,
+    ),
+    _Rule(
+        name="HsmctlCronJobFailed",
+        condition=f'max by (namespace, cronjob) (label_replace({_FAILED_JOBS}, "cronjob", "$1", "job_name", "(.+)-.+"))'
+        " > max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_info * 0)",
+        summary="The CronJob that checks keys fails",
+        description="{{ $labels.cronjob }} has failed, and has not passed since."
+        " Next: kubectl logs -n {{ $labels.namespace }} -l app.kubernetes.io/instance={{ $labels.cronjob }}",
+        after="1m",
+        is_kept=False,
+    ),
+)
+"""The alerts about the monitoring itself."""
 
 
 def rules_file(runbook: str, sync_max_age: float = 3600.0) -> str:
-    """Return the alert rules as YAML.
-
-    The last rule, HsmctlSyncCheckStopped, fires for a cluster with several active HSMs whose keys were not listed
-    recently, or never. It leaves out clusters whose keys are meant to be only counted (`hsmctl_count_only`), and the
-    temporary cluster of a restore test.
+    """Return the recording rules and the alert rules as YAML. They are one group, because their order matters.
 
     Args:
         runbook: The URL of the runbook; each alert links to it with its own name as the anchor.
         sync_max_age: The seconds without a check of a cluster's keys after which that raises an alert.
     """
     lines = ["groups:", "  - name: hsmctl", "    rules:"]
-    for alert in FINDING_ALERTS:
-        for severity in alert.severities:
-            lines += _rule_lines(alert.name, alert.expression(severity), alert.after, severity)
-            lines += _annotation_lines(alert.name, alert.summary, _FINDING_DESCRIPTION, runbook)
-    for name, summary, expression in MONITORING_ALERTS:
-        lines += [
-            *_rule_lines(name, expression, "10m", _S.WARNING),
-            *_annotation_lines(name, summary, _TARGET_DESCRIPTION, runbook),
-        ]
-    unchecked = (
-        'max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
-        f" unless time() - hsmctl_last_key_check_time_seconds < {sync_max_age:.0f}"
-        " unless hsmctl_count_only"
-        f" unless on (cluster) {_problem_selector(_T.STATE, (Cause.RESTORE_TEST,))}"
-    )
-    lines += _rule_lines("HsmctlSyncCheckStopped", unchecked, "15m", _S.WARNING)
-    lines += _annotation_lines(
-        "HsmctlSyncCheckStopped", "The keys of a cluster are not checked", _CLUSTER_DESCRIPTION, runbook
-    )
+    for name, expression in RECORDINGS.items():
+        lines += [f"      - record: {name}", "        expr: |", indent(expression, " " * 10)]
+    for rule in (*_finding_rules(), *_MONITORING_RULES, _stopped_check_rule(sync_max_age)):
+        lines += _rule_lines(rule, runbook)
     return "\n".join(lines) + "\n"
 
 
-def _rule_lines(name: str, expression: str, after: str, severity: StatusSeverity) -> Iterator[str]:
-    yield f"      - alert: {name}"
-    yield f"        expr: {expression}"
-    yield f"        for: {after}"
+def _finding_rules() -> Iterator[_Rule]:
+    """Yield a rule for each alert and severity. All its alerts about one cluster share their summary."""
+    for alert in FINDING_ALERTS:
+        for severity in alert.severities:
+            yield _Rule(
+                name=alert.name,
+                condition=alert.expression(severity),
+                summary=f"{_NAME}: {alert.summary}",
+                description=alert.description(severity),
+                after=alert.after,
+                severity=severity,
+            )
+
+
+def _stopped_check_rule(sync_max_age: float) -> _Rule:
+    """Return the rule for a cluster with several active HSMs whose keys were not listed recently, or never.
+
+    It leaves out clusters whose keys are meant to be only counted, and the temporary cluster of a restore test.
+    """
+    return _Rule(
+        name="HsmctlSyncCheckStopped",
+        condition='max without (state) (hsmctl_cluster_hsms{state="active"}) > 1'
+        f" unless time() - hsmctl_last_key_check_time_seconds < {sync_max_age:.0f}"
+        " unless hsmctl_count_only"
+        f" unless on (cluster) {_problem_selector(_T.STATE, (Cause.RESTORE_TEST,))}",
+        summary=f"{_NAME}: The keys of a cluster are not checked",
+        description=f"{_CLUSTER}: no recent check has listed its keys. The log of {_EXPORTER} says why a check fails."
+        " Next: " + _command("sync check"),
+        after="15m",
+    )
+
+
+def _rule_lines(rule: _Rule, runbook: str) -> Iterator[str]:
+    severity = _S.CRITICAL if rule.severity is _S.CRITICAL else _S.WARNING  # unknown pages nobody
+    expression = kept_while_unseen(rule.condition, rule.name, severity) if rule.is_kept else rule.condition
+    yield f"      - alert: {rule.name}"
+    yield "        expr: |"
+    yield indent(expression, " " * 10)
+    yield f"        for: {rule.after}"
     yield "        labels:"
-    label = _S.CRITICAL if severity is _S.CRITICAL else _S.WARNING  # unknown pages nobody
-    yield f"          severity: {label}"
-
-
-def _annotation_lines(name: str, summary: str, description: str, runbook: str) -> Iterator[str]:
+    yield f"          severity: {severity}"
     yield "        annotations:"
-    yield f"          summary: {summary}"
-    yield f"          description: {json.dumps(f'{description} (hsmctl help runbook)')}"
-    yield f"          runbook_url: {json.dumps(f'{runbook}#{name.lower()}')}"
+    yield f"          summary: {json.dumps(rule.summary)}"
+    yield f"          description: {json.dumps(rule.description)}"
+    yield f"          runbook_url: {json.dumps(f'{runbook}#{rule.name.lower()}')}"

@@ -21,7 +21,9 @@ from hsmctl.state.rules.observation import RECENT
 from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.key_check import keys_listed_at
-from hsmctl.status.rules.problem import Problem, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem_words import what_is_wrong, what_to_do
+from hsmctl.status.rules.sources import blind_spots, blind_spots_of_work, source_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
@@ -69,6 +71,8 @@ class RegionMetrics:
     statuses: Sequence[ClusterStatus] = ()
     read: bool = True
     """Whether its clusters could be listed."""
+    is_collected: bool | None = None
+    """Whether a collection got its answer, even if that is that all clusters are gone; None for a probe."""
     unfinished: Sequence[UnfinishedWork] = ()
     """The unfinished work that none of these clusters shows."""
 
@@ -101,6 +105,7 @@ def families(collection: MetricsCollection, now: datetime) -> tuple[MetricFamily
             "hsmctl_cluster_level", f"The worst finding about a cluster: {_SCALE}.", _cluster_level_series(regions)
         ),
         _family("hsmctl_cluster_hsms", "HSMs of a cluster by state.", _hsm_state_series(regions)),
+        _family("hsmctl_hsm_level", f"The health of an HSM: {_SCALE}.", _hsm_level_series(regions)),
         *finding_families(regions),
         _family(
             "hsmctl_problem_level",
@@ -141,7 +146,7 @@ def families(collection: MetricsCollection, now: datetime) -> tuple[MetricFamily
 
 
 def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ...]:
-    """Return the metrics for the level of each finding, and for unfinished work with the command that ends it.
+    """Return the metrics for findings and unfinished work: their levels, their words, and what could not be seen.
 
     Unfinished work that is on no listed cluster has an empty label `cluster`.
     """
@@ -149,7 +154,14 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     levels = _family("hsmctl_finding_level", says, _finding_level_series(regions))
     says = "An interrupted operation or the remains of a restore test, with the command that ends it; always 1."
     unfinished = _family("hsmctl_unfinished_work", says, _unfinished_series(regions))
-    return tuple(metric for metric in (levels, unfinished) if metric.samples)
+    says = "A problem in words, with its next step and the source from which it is known; always 1."
+    words = _family("hsmctl_problem_info", says, _problem_info_series(regions))
+    says = "A source or a subject that could not be seen, so that its problems have not ended; always 1."
+    spots = _family("hsmctl_blind_spot", says, _blind_spot_series(regions))
+    says = "Whether the last collection got an answer about a region, even if all its clusters are gone."
+    answers = [(region.labels, float(region.is_collected)) for region in regions if region.is_collected is not None]
+    collected = _family("hsmctl_region_collected", says, answers)
+    return tuple(metric for metric in (levels, unfinished, words, spots, collected) if metric.samples)
 
 
 def add_file_label(
@@ -271,11 +283,57 @@ def _hsm_state_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
             yield {**labels, "state": state}, states.count(state)
 
 
-def _finding_level_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
-    findings = list(_labelled_findings(regions))
+def _hsm_level_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _labelled_clusters(regions):
+        for hsm in status.cluster.hsms:
+            hsm_labels = {"hsm": hsm.hsm_id, "zone": hsm.zone, "state": str(hsm.state)}
+            yield {**labels, **hsm_labels}, int(_hsm_severity(status, hsm.hsm_id).level)
+
+
+def _hsm_severity(status: ClusterStatus, hsm_id: str) -> StatusSeverity:
+    """Return how healthy an HSM is. That is unknown while it joins or leaves, and during a restore test."""
+    for problem in status.problems:
+        if problem.cause is Cause.RESTORE_TEST or (problem.topic is StatusTopic.HSM and problem.concerns(hsm_id)):
+            return StatusSeverity.UNKNOWN if problem.severity is StatusSeverity.PENDING else problem.severity
+    return StatusSeverity.OK
+
+
+def _labels_without_cluster(region: RegionMetrics) -> dict[str, str]:
+    return {**region.labels, "cluster": "", "name": ""}
+
+
+def _findings_and_work(regions: Sequence[RegionMetrics]) -> Iterator[tuple[dict[str, str], Problem]]:
+    """Yield each finding with the labels of its cluster, and then the unfinished work that has no cluster."""
+    yield from _labelled_findings(regions)
     for region in regions:
-        findings += [({**region.labels, "cluster": "", "name": ""}, work.problem) for work in region.unfinished]
-    for labels, finding in findings:
+        yield from ((_labels_without_cluster(region), work.problem) for work in region.unfinished)
+
+
+def _problem_info_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
+    for labels, problem in _findings_and_work(regions):
+        if problem.severity not in (StatusSeverity.OK, StatusSeverity.PENDING):
+            problem_labels = {
+                "topic": str(problem.topic),
+                "about": problem.about,
+                "cause": str(problem.cause),
+                "level": str(problem.severity),
+                "source": source_of(problem),
+                "what": what_is_wrong(problem),
+                "next": what_to_do(problem, labels),
+            }
+            yield {**labels, **problem_labels}, 1
+
+
+def _blind_spot_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
+    for labels, status in _labelled_clusters(regions):
+        yield from (({**labels, **spot._asdict()}, 1) for spot in blind_spots(status))
+    for region in regions:
+        for spot in blind_spots_of_work(region.unfinished):
+            yield {**_labels_without_cluster(region), **spot._asdict()}, 1
+
+
+def _finding_level_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
+    for labels, finding in _findings_and_work(regions):
         finding_labels = {"topic": str(finding.topic), "about": finding.about, "grade": str(finding.grade or "")}
         yield {**labels, **finding_labels}, int(finding.severity.level)
 

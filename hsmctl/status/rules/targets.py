@@ -10,9 +10,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
+from typing import NamedTuple
 
 BATCH = 25
 """Clusters that are read together: one page of DescribeClusters."""
+
+
+class RequestQuota(NamedTuple):
+    """What AWS counts requests by."""
+
+    account: str
+    region: str
+    service: str
 
 
 @dataclass(frozen=True, slots=True)

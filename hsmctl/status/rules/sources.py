@@ -1,0 +1,137 @@
+"""Tells a problem that has ended from one that cannot be seen now.
+
+`cluster_status` reports only what it has read, so a failed HSM leaves the list when CloudWatch is throttled. A monitor
+must not take that for a cure. So each problem has a *source*, from which it is known, and each status has *blind
+spots*. A problem that has left the list has ended only if it lies in none of them. The exporter's log decides that with
+`BlindSpot.hides`, and the alert rules with the same values as labels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.links import LinkState
+from hsmctl.state.rules.observation import RECENT, Topic
+from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.status import ClusterStatus
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+
+_DESCRIPTION = "cluster"
+"""The source of what every status shows: the cluster's description, and the errors of this reading."""
+_STORED = "stored checks"
+_JOURNAL = "journal"
+_COUNTS = "counts"
+_NETWORK = "network"
+_SOURCES_BY_TOPIC = {
+    StatusTopic.KEYS: _STORED,
+    StatusTopic.USERS: _STORED,
+    StatusTopic.REACH: _STORED,
+    StatusTopic.CAPACITY: _STORED,
+    StatusTopic.KMS: "key stores",
+    StatusTopic.BACKUP: "backups",
+    StatusTopic.CERTIFICATE: "certificates",
+    StatusTopic.HOLD: "holds",
+    StatusTopic.OPERATION: _JOURNAL,
+}
+_MEASURED_LIMITS = ("keys", "users", "sessions")
+"""The limits whose use CloudWatch reports."""
+
+
+class BlindSpot(NamedTuple):
+    """What a reading could not see: a whole source, or else one subject of a topic."""
+
+    source: str = ""
+    topic: str = ""
+    about: str = ""
+
+    def hides(self, problem: Problem) -> bool:
+        """Return whether a problem of an earlier reading could last without being listed."""
+        return self.source == source_of(problem) or (self.topic, self.about) == (problem.topic, problem.about)
+
+
+def source_of(problem: Problem) -> str:
+    """Return the name of what must be read to see whether a problem lasts."""
+    is_read_now = problem.as_of is None
+    if problem.cause is Cause.UNREAD:
+        return _DESCRIPTION
+    if problem.cause in (Cause.UNHEALTHY, Cause.NO_METRIC):
+        return _health_source(problem.about)
+    if problem.cause in (Cause.PATH, Cause.LINK_DOWN):
+        return _NETWORK
+    if problem.cause is Cause.DRILL_FAILED:
+        return _JOURNAL
+    if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and is_read_now:
+        return _COUNTS
+    if problem.topic is StatusTopic.CERTIFICATE and not is_read_now:
+        return _STORED
+    if problem.topic is StatusTopic.CAPACITY and problem.about in ("HSMs", *_MEASURED_LIMITS):
+        return _DESCRIPTION  # a limit that was not measured is a blind spot of its own
+    return _SOURCES_BY_TOPIC.get(problem.topic, _DESCRIPTION)
+
+
+def blind_spots(status: ClusterStatus) -> list[BlindSpot]:
+    """Return what the reading of a cluster could not see; nothing if all was read."""
+    facts = status.facts
+    if facts is None or status.cluster.is_temporary:
+        return []
+    sources = [BlindSpot(source=source) for source in _unread_sources(facts)]
+    subjects = [BlindSpot(topic=topic, about=about) for topic, about in _unseen_subjects(status, facts)]
+    return sources + subjects
+
+
+def blind_spots_of_work(all_work: Sequence[UnfinishedWork]) -> list[BlindSpot]:
+    """Return what the search for a region's unfinished work could not see."""
+    if any(work.state is WorkState.UNKNOWN for work in all_work):
+        return [BlindSpot(source=_JOURNAL)]
+    return []
+
+
+def _health_source(hsm_id: str) -> str:
+    return f"health of {hsm_id}"
+
+
+def _unread_sources(facts: Facts) -> Iterator[str]:
+    outcomes = (
+        (_STORED, facts.memory),
+        (_NETWORK, facts.reach),
+        (_JOURNAL, facts.open_operations),
+        (_JOURNAL, facts.drills),
+        (_SOURCES_BY_TOPIC[StatusTopic.KMS], facts.stores),
+        (_SOURCES_BY_TOPIC[StatusTopic.BACKUP], facts.backups),
+        (_SOURCES_BY_TOPIC[StatusTopic.CERTIFICATE], facts.expiries),
+        (_SOURCES_BY_TOPIC[StatusTopic.HOLD], facts.hold),
+    )
+    yield from (source for source, outcome in outcomes if isinstance(outcome, Failed))
+    if isinstance(facts.unhealthy, Failed):
+        yield from (_health_source(hsm.hsm_id) for hsm in facts.cluster.active_hsms)
+    has_counts = isinstance(facts.coverage, Ok) and EvidenceLevel.CONTROL not in facts.coverage.value.evidence.failures
+    if facts.cluster.hsms and not has_counts:
+        yield _COUNTS
+
+
+def _unseen_subjects(status: ClusterStatus, facts: Facts) -> Iterator[tuple[str, str]]:
+    """Yield the topic and `about` of each thing that is unknown although its source has answered.
+
+    A stored problem that is unknown only because it is a day old is none of them: it has been kept for that day.
+    """
+    for problem in status.problems:
+        is_unknown = problem.severity is StatusSeverity.UNKNOWN or problem.cause is Cause.NO_METRIC
+        is_old = problem.as_of is not None and facts.at - problem.as_of > RECENT
+        if is_unknown and not is_old and problem.cause is not Cause.UNREAD:
+            yield problem.topic, problem.about
+    if facts.cluster.hsms:
+        measured = {finding.about for finding in status.findings if finding.measurement.usage}
+        yield from ((StatusTopic.CAPACITY, limit) for limit in _MEASURED_LIMITS if limit not in measured)
+    if not all(hsm.state.settled for hsm in facts.cluster.hsms):  # the hosts' addresses are not judged meanwhile
+        subjects = (problem.finding.subject for problem in facts.open_problems)
+        yield from ((StatusTopic.REACH, " ".join(subject)) for subject in subjects if subject.topic is Topic.ADDRESSES)
+    if isinstance(facts.reach, Ok):
+        for client, verdict in facts.reach.value.verdicts.items():
+            states = {link.state for link in facts.reach.value.link_states.get(client, ())}
+            if LinkState.UNKNOWN in states or (verdict == NetVerdict.UNKNOWN and not states):
+                yield StatusTopic.REACH, f"links {client}"

@@ -1,0 +1,338 @@
+"""Real scrapes, replayed in promtool: an alert ends only if its cure was seen, and the dashboard agrees."""
+
+import json
+import re
+import shlex
+from dataclasses import replace
+
+import pytest
+from support.command_run import hsmctl
+from support.status.alert_situations import (
+    AWS_FAILS,
+    CLOUDWATCH_FAILS,
+    SITUATIONS,
+    check_keys,
+    delete_cluster,
+    scrape,
+    scrape_after_restart,
+    world_with,
+)
+from support.status.replay import DEAD, REMOVED, replay, target
+from support.world import CLUSTER, HSMS, NOW, World
+from support.world_faults import FAULTS
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.status.rules.alerts import FINDING_ALERTS
+
+pytestmark = pytest.mark.extended
+
+FIRING = 'ALERTS{alertstate="firing"}'
+FAILED_HSM = "CloudHsmHsmFailed"
+START = 245
+"""The minute by which every alert fires."""
+UNSEEN = 30
+"""The minutes after it in which no cure is seen."""
+KEPT_ALERTS = (*SITUATIONS, "HsmctlNotRead", "HsmctlStale")
+UNBROKEN = f"count_over_time({FIRING}[{60 * UNSEEN + 30}s])"
+
+
+def exporter(scrapes, name="mon1:9555", step=1):
+    return target(scrapes, step, job="hsmctl", instance=name)
+
+
+def names_of(samples, **labels):
+    return {sample.labels["alertname"] for sample in samples if labels.items() <= sample.labels.items()}
+
+
+@pytest.fixture(scope="module")
+def outages(tmp_path_factory):
+    """Each alert has an exporter of its name, with failed reads, a restart and a death before the cure."""
+    restarted = scrape_after_restart()
+    cured = scrape(check_keys)
+    failed = scrape(AWS_FAILS)
+    stale = re.sub(r"(?m)^(hsmctl_collection_time_seconds) .*", rf"\1 {NOW.timestamp() - 1000}", cured)
+    phases = {"HsmctlNotRead": (10, failed, failed, failed), "HsmctlStale": (10, stale, stale, restarted)}
+    for name, situation in SITUATIONS.items():
+        hidden = scrape(*situation.causes, situation.hides)
+        phases[name] = situation.minutes, scrape(*situation.causes), hidden, failed
+    series = {}
+    for name, (minutes, seen, hidden, unread) in phases.items():
+        beginning = [REMOVED] * (START - minutes - 1) + [seen] * (minutes + 2)
+        middle = [*[hidden] * 6, seen, *[unread] * 6, *[restarted] * 6, *[DEAD] * 9, restarted, seen]
+        series |= exporter([*beginning, *middle, *[cured] * 3], name)
+    queries = (UNBROKEN, START + UNSEEN), (FIRING, START + UNSEEN + 1)
+    alerts = [(name, minute) for name in KEPT_ALERTS for minute in (START, START + UNSEEN - 2)]
+    return replay(tmp_path_factory.mktemp("outages"), series, queries, alerts)
+
+
+def page_of(outages, name, minute):
+    return next(page for page in outages.pages[name, minute] if page["instance"] == name)
+
+
+def test_every_alert_about_a_finding_has_a_situation():
+    assert {alert.name for alert in FINDING_ALERTS} <= SITUATIONS.keys()
+
+
+@pytest.mark.parametrize("name", KEPT_ALERTS)
+def test_an_alert_fires_without_a_break_while_its_facts_are_unseen(outages, name):
+    unbroken = [sample for sample in outages.samples[UNBROKEN, START + UNSEEN] if sample.value == UNSEEN + 1]
+    assert name in names_of(unbroken, instance=name)
+
+
+@pytest.mark.parametrize("name", KEPT_ALERTS)
+def test_an_alert_ends_with_its_cure(outages, name):
+    assert names_of(outages.samples[FIRING, START + UNSEEN + 1], instance=name) == set()
+
+
+@pytest.mark.parametrize("name", SITUATIONS)
+@pytest.mark.parametrize("minute", [START, START + UNSEEN - 2], ids=["seen", "exporter dead"])
+def test_a_page_names_the_cluster_the_fault_and_a_command(outages, name, minute):
+    page = page_of(outages, name, minute)
+    what, _, command = page["description"].partition(" Next: ")
+    assert page["summary"].startswith("lab: ")
+    assert what.startswith(f"lab, {CLUSTER} in ")
+    assert SITUATIONS[name].names in what
+    assert re.search(r"hsmctl .* --context prod --region [\w-]+", command)
+
+
+def test_a_page_says_when_its_facts_are_unseen(outages):
+    assert "Not seen since" not in page_of(outages, FAILED_HSM, START)["description"]
+    assert "Not seen since 1970-01-01 04:13:00" in page_of(outages, FAILED_HSM, START + UNSEEN - 2)["description"]
+
+
+def test_an_alert_has_the_labels_of_earlier_releases(outages):
+    place = {"alertname", "severity", "job", "instance", "environment", "context", "region", "cluster", "name"}
+    labels = page_of(outages, "CloudHsmKeyMissing", START + UNSEEN - 2).keys() - {
+        "summary",
+        "description",
+        "runbook_url",
+    }
+    assert labels == {*place, "topic", "about"}
+
+
+@pytest.mark.parametrize(
+    "name", ["CloudHsmHsmFailed", "CloudHsmKeyMissing", "CloudHsmKeyCountGap", "CloudHsmClientBlocked"]
+)
+def test_the_command_of_a_page_is_accepted(outages, name):
+    command = page_of(outages, name, START)["description"].partition(" Next: ")[2]
+    world = world_with(*SITUATIONS[name].causes)
+    _, *words = shlex.split(command[command.index("hsmctl ") :].replace(" --context prod", ""), comments=True)
+    if words[:2] == ["hsm", "replace"]:
+        words.append("--dry-run")
+    assert hsmctl(world, *words, context=world.context).code != ExitCode.USAGE
+
+
+def remove_failed_hsm(world):
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=tuple(hsm for hsm in cluster.hsms if hsm.hsm_id != HSMS[1]))
+
+
+def scrape_of_deleted_named_cluster():
+    world = world_with(delete_cluster)
+    return hsmctl(world, "metrics", "write", "-", context=replace(world.context, clusters=(CLUSTER,))).out
+
+
+def panel_queries():
+    panels = json.loads(hsmctl(World(), "metrics", "dashboard").out)["panels"]
+    return {
+        (panel["title"], query["refId"]): re.sub(r"\$(context|region|cluster)", ".*", query["expr"])
+        for panel in panels
+        for query in panel["targets"]
+    }
+
+
+ENDINGS = {
+    "deleted": lambda: [scrape(delete_cluster)] * 9,
+    "deleted although the settings name it": lambda: [scrape_of_deleted_named_cluster()] * 9,
+    "target removed": lambda: [REMOVED] * 9,
+    "target of a dead exporter removed": lambda: [DEAD] * 3 + [REMOVED] * 6,
+    "region no longer collected": lambda: (
+        [scrape().replace("eu-central-1", "eu-west-1").replace(CLUSTER, "cluster-b")] * 9
+    ),
+}
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_cluster_that_is_gone_leaves_the_alerts_and_the_dashboard_within_five_minutes(tmp_path, ending):
+    scrapes = [scrape(FAULTS["node-down"])] * 3 + ENDINGS[ending]()
+    minute = 3 + scrapes.count(DEAD) + 4
+    queries = [FIRING, *panel_queries().values()]
+    results = replay(tmp_path, exporter(scrapes), [(FIRING, 2), *((query, minute) for query in queries)])
+    assert FAILED_HSM in names_of(results.samples[FIRING, 2])
+    shown = [sample for query in queries for sample in results.samples[query, minute]]
+    assert [sample for sample in shown if sample.labels.get("cluster") == CLUSTER] == []
+    assert not any(sample.value for sample in results.samples[panel_queries()["Clusters critical", "A"], minute])
+
+
+def test_a_cure_ends_an_alert_although_something_else_is_unseen(tmp_path):
+    node_down = FAULTS["node-down"]
+    series = exporter([scrape(node_down)] * 3 + [scrape(node_down, remove_failed_hsm, CLOUDWATCH_FAILS)], "removed")
+    series |= exporter(
+        [scrape(FAULTS["key-missing"], check_keys)] * 3 + [scrape(check_keys, CLOUDWATCH_FAILS)], "copied"
+    )
+    results = replay(tmp_path, series, [(FIRING, 2), (FIRING, 3)])
+    assert names_of(results.samples[FIRING, 2]) == {FAILED_HSM, "CloudHsmKeyMissing"}
+    assert results.samples[FIRING, 3] == []
+
+
+def test_an_alert_is_kept_for_a_day(tmp_path):
+    scrapes = [scrape(FAULTS["node-down"])] * 2 + [DEAD] * 362
+    results = replay(tmp_path, exporter(scrapes, step=4), [(FIRING, 24 * 60 + 4), (FIRING, 24 * 60 + 8)], step=4)
+    assert FAILED_HSM in names_of(results.samples[FIRING, 24 * 60 + 4])
+    assert FAILED_HSM not in names_of(results.samples[FIRING, 24 * 60 + 8])
+
+
+def test_a_short_outage_neither_restarts_the_wait_nor_fires_for_one_sighting(tmp_path):
+    blocked = scrape(FAULTS["net-route"])
+    failed = scrape(AWS_FAILS)
+    series = exporter([blocked, failed, failed, *[blocked] * 3], "lasting") | exporter([blocked, *[failed] * 5], "once")
+    results = replay(tmp_path, series, [(FIRING, 5)])
+    assert [sample.labels["instance"] for sample in results.samples[FIRING, 5]] == ["lasting"]
+
+
+def probe(scrapes, instance=f"prod/eu-central-1/{CLUSTER}"):
+    return target(scrapes, job="hsmctl", instance=instance, exporter="mon1:9555")
+
+
+def test_an_alert_is_kept_while_its_unread_region_replaces_its_target(tmp_path):
+    unread = 'hsmctl_probe_success{context="prod",environment="aws",region="eu-central-1"} 0\n'
+    series = probe([scrape(FAULTS["node-down"])] * 3 + [REMOVED] * 10) | probe(
+        [REMOVED] * 3 + [unread] * 10, "prod/eu-central-1"
+    )
+    assert FAILED_HSM in names_of(replay(tmp_path, series, [(FIRING, 12)]).samples[FIRING, 12])
+
+
+def test_a_deployment_without_a_pod_counts_as_a_dead_exporter(tmp_path):
+    series = target(
+        [scrape(FAULTS["node-down"])] * 3 + [REMOVED] * 13, job="hsmctl-exporter", instance="hsmctl-exporter"
+    )
+    series['kube_deployment_spec_replicas{deployment="hsmctl-exporter"}'] = "1+0x15"
+    assert {FAILED_HSM, "HsmctlExporterDown"} <= names_of(replay(tmp_path, series, [(FIRING, 15)]).samples[FIRING, 15])
+
+
+@pytest.mark.parametrize("has_probes", [False, True])
+def test_a_dead_exporter_pages_once_with_its_address_and_clusters(tmp_path, has_probes):
+    scrapes = [scrape()] * 2 + [DEAD] * 12
+    series = exporter(scrapes)
+    if has_probes:
+        series = probe(scrapes) | target([""] * 2 + [DEAD] * 12, job="hsmctl-exporters", instance="mon1:9555")
+    (page,) = replay(tmp_path, series, alerts=[("HsmctlExporterDown", 13)]).pages["HsmctlExporterDown", 13]
+    assert page["description"].startswith("No answer from mon1:9555. Clusters: lab. Next")
+
+
+def test_a_failed_job_pages_until_one_passes(tmp_path):
+    job = 'namespace="mon",job_name="hsmctl-sync-check-29"'
+    series = {
+        'kube_cronjob_info{namespace="mon",cronjob="hsmctl-sync-check"}': "1+0x5",
+        f"kube_job_status_start_time{{{job}}}": "60+0x5",
+        f'kube_job_failed{{{job},condition="true"}}': "0 0 1+0x3",
+        'kube_cronjob_status_last_successful_time{namespace="mon",cronjob="hsmctl-sync-check"}': "_ _ _ _ 200 200",
+    }
+    results = replay(tmp_path, series, [(FIRING, 3), (FIRING, 4)])
+    assert names_of(results.samples[FIRING, 3]) == {"HsmctlCronJobFailed"}
+    assert results.samples[FIRING, 4] == []
+
+
+def test_each_key_has_an_alert_whose_label_stays_text(tmp_path):
+    labels = ['a"} or vector(1) #', "{{ .Value }} `x` \\ %s", "schlüssel 'b' $(id)"]
+
+    def lose_keys(world):
+        (key,) = world.consoles.cluster.keys
+        world.consoles.cluster.keys = tuple(
+            replace(key, label=label, reference=f"0x{number}", coverage="inconsistent")
+            for number, label in enumerate(labels)
+        )
+        world.estate.keys = {**dict.fromkeys(HSMS, (3.0,) * 20), HSMS[1]: (0.0,) * 20}
+
+    alert = "CloudHsmKeyMissing", 1
+    pages = replay(tmp_path, exporter([scrape(lose_keys, check_keys)] * 2), alerts=[alert]).pages[alert]
+    assert sorted(page["about"] for page in pages) == sorted(labels)
+    assert all(f"Key {page['about']} is missing" in page["description"] for page in pages)
+    assert {page["summary"] for page in pages} == {"lab: A key is missing on an HSM"}
+
+
+def test_other_words_do_not_restart_an_alert(tmp_path):
+    before = scrape(FAULTS["node-down"])
+    scrapes = [before] * 2 + [before.replace("is unhealthy", "is still unhealthy")]
+    (page,) = replay(tmp_path, exporter(scrapes), alerts=[(FAILED_HSM, 2)]).pages[FAILED_HSM, 2]
+    assert "is still unhealthy" in page["description"]
+
+
+@pytest.fixture(scope="module")
+def board(tmp_path_factory):
+    """What each panel shows in each state of one exporter."""
+    healthy = scrape(check_keys)
+    states = {
+        "nothing": REMOVED,
+        "healthy": healthy,
+        "dead": DEAD,
+        "throttled": scrape(AWS_FAILS),
+        "restarted": scrape_after_restart(),
+        "critical": scrape(check_keys, FAULTS["node-down"]),
+        "critical, not seen": scrape(check_keys, CLOUDWATCH_FAILS),
+        "critical, dead": DEAD,
+        "cured": healthy,
+        "stale": re.sub(r"(?m)^(hsmctl_collection_time_seconds) .*", rf"\1 {NOW.timestamp() - 1000}", healthy),
+    }
+    queries = panel_queries()
+    asked = [(query, minute) for query in queries.values() for minute in range(len(states))]
+    results = replay(tmp_path_factory.mktemp("board"), exporter([*states.values()]), asked)
+    return {
+        state: {panel: results.samples[query, minute] for panel, query in queries.items()}
+        for minute, state in enumerate(states)
+    }
+
+
+@pytest.mark.parametrize(
+    ("state", "verdict", "numbers"),
+    [
+        ("nothing", 2, set()),
+        ("healthy", 0, {"Clusters ok"}),
+        ("dead", 2, {"Clusters unknown", "Clusters silent", "Exporters down"}),
+        ("throttled", 2, {"Clusters unknown", "Clusters silent", "Not read"}),
+        ("restarted", 2, {"Clusters unknown", "Clusters silent"}),
+        ("critical", 3, {"Clusters critical"}),
+        ("critical, not seen", 3, {"Clusters critical"}),
+        ("critical, dead", 3, {"Clusters critical", "Clusters silent", "Exporters down"}),
+        ("cured", 0, {"Clusters ok"}),
+        ("stale", 2, {"Clusters unknown", "Clusters silent", "Oldest data"}),
+    ],
+)
+def test_the_top_row_says_whether_all_is_well(board, state, verdict, numbers):
+    first, *others = (samples for samples in [*board[state].values()][:9])
+    titles = [title for title, _ in board[state]][1:9]
+    assert [sample.value for sample in first] == [verdict]
+    assert {title for title, samples in zip(titles, others, strict=True) if samples and samples[0].value} == numbers
+
+
+@pytest.mark.parametrize(
+    ("state", "words"),
+    [
+        ("healthy", "No problems"),
+        ("dead", "The exporter mon1:9555 does not answer"),
+        ("throttled", "AWS cannot be read"),
+        ("critical", f"{HSMS[1]} is unhealthy"),
+        ("critical, dead", f"Not seen now: {HSMS[1]} is unhealthy"),
+    ],
+)
+def test_the_problems_are_in_words(board, state, words):
+    rows = [sample.labels["what"] for sample in board[state]["Problems", "A"]]
+    assert any(row.startswith(words) for row in rows)
+    assert ("No problems" in rows) == (state == "healthy")
+
+
+@pytest.mark.parametrize(("state", "levels"), [("healthy", [0, 0, 0]), ("critical", [0, 2, 0]), ("dead", [3, 3, 3])])
+def test_each_hsm_has_a_row(board, state, levels):
+    assert {sample.labels["hsm"]: sample.value for sample in board[state]["HSMs", "A"]} == dict(
+        zip(HSMS, levels, strict=True)
+    )
+
+
+def test_a_dead_hsm_lowers_the_graph_of_its_named_cluster(board):
+    (sample,) = board["critical"]["Fewest healthy HSMs", "A"]
+    assert sample.labels["title"] == "lab"
+    assert sample.value == 2
+
+
+def test_every_panel_has_data_of_a_healthy_cluster(board):
+    assert [title for (title, _), samples in board["healthy"].items() if not samples] == ["Requests to AWS"]
