@@ -122,3 +122,10 @@ def test_a_shell_completes_with_its_script(shell: str, tmp_path: Path) -> None:
     line = f'{script}\nCOMP_WORDS=(hsmctl clu); COMP_CWORD=1; _hsmctl_completion "{program}"; echo "${{COMPREPLY[@]}}"'
     ran = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=True)
     assert (ran.stdout, ran.stderr) == ("cluster\n", "")
+
+
+def test_the_script_for_zsh_keeps_an_option_before_its_value_and_needs_no_compinit() -> None:
+    script = hsmctl(World(), "completion", "zsh").out
+    assert 'compset -P 1 "*="' in script
+    assert script.count(" -U ${IPREFIX:+-i$IPREFIX}") == 2
+    assert script.index("compinit -i") < script.index("    compdef ")

@@ -28,9 +28,17 @@ def noun(session: Session, shell: str) -> int:
     completion_class = get_completion_class(shell)
     if completion_class is None:
         raise UsageError(f"shell {shell}", "this version of click does not support it", "hsmctl completion bash")
-    return session.show_local(
-        VIEW, completion_class(click.get_current_context().find_root().command, {}, "hsmctl", VARIABLE).source()
-    )
+    script = completion_class(click.get_current_context().find_root().command, {}, "hsmctl", VARIABLE).source()
+    return session.show_local(VIEW, _mend_for_zsh(script) if shell == "zsh" else script)
+
+
+def _mend_for_zsh(script: str) -> str:
+    """Make click's script keep the option in `--option=VALUE`, and start zsh's completion if nothing else has."""
+    keep_option = '    [[ $PREFIX == --*=* ]] && compset -P 1 "*="\n'
+    start_completion = "    (( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }\n"
+    script = script.replace("    for type key descr in", f"{keep_option}    for type key descr in")
+    script = script.replace(" -U", " -U ${IPREFIX:+-i$IPREFIX}")
+    return script.replace("    compdef ", f"{start_completion}    compdef ")
 
 
 VIEW: View[str] = View(
