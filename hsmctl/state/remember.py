@@ -22,8 +22,7 @@ from hsmctl.state.rules.observation import (
     Sighting,
     StoredFinding,
     Subject,
-    Topic,
-    cut_off_id,
+    cut_off_finding,
     sentence_finding,
 )
 from hsmctl.state.rules.open_problems import compact, unclosed_problems
@@ -105,12 +104,11 @@ def remember_hosts(
 def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
     """Store that a client host did not connect to the HSMs; `says` is the sentence to show.
 
-    Nothing is stored if the host has another open problem, such as one from `client check`, which says more. The
-    problem's id depends only on the host, so a repetition is the same problem. The scope is empty, so that the
-    observation closes nothing.
+    Nothing is stored if the host has another open problem, such as one from `client check`, which says more. The scope
+    is empty, so that the observation closes nothing.
     """
     memory = recall_if_readable(history, cluster_id, now)
-    finding = replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
+    finding = cut_off_finding(host, says)
     open_findings = (problem.finding for problem in unclosed_problems(memory.observations))
     if not any(
         open_finding.subject == finding.subject and open_finding.problem_id != finding.problem_id

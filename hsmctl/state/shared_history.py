@@ -37,6 +37,7 @@ from hsmctl.state.rules.check_file import (
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
 from hsmctl.state.rules.observation import NEVER, Memory, Observation
+from hsmctl.state.rules.ownership import back_from_team, for_team, own_findings
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.state.shared_journal import NOT_SENT, OUT_OF_DATE, SharedJournal
 from hsmctl.token.rules.key import Identity
@@ -51,18 +52,20 @@ _logger = logging.getLogger("hsmctl.team")
 class SharedHistory:
     """The checks of a team. A check is stored on this machine first, so a failing bucket fails no check."""
 
-    def __init__(self, journal: SharedJournal, copy: StateCopy, local: History) -> None:
+    def __init__(self, journal: SharedJournal, copy: StateCopy, local: History, machine: Callable[[], str]) -> None:
         """Prepare the history; nothing is read yet.
 
         Args:
             journal: The team's journal, whose bucket and clock are used.
             copy: This machine's cache of the bucket's files, with the queue of unsent checks.
             local: This machine's own history.
+            machine: Returns this machine's name in the team.
         """
         self._journal = journal
         self._bucket = journal.bucket
         self._copy = copy
         self._local = local
+        self._machine = machine
         self._lock = Lock()
         self._cached_listing: tuple[float, str, Mapping[str, str]] | None = None
 
@@ -146,7 +149,7 @@ class SharedHistory:
             return None, stored.version
 
     def _send(self, cluster_id: str, memory: Memory, version: str | None) -> None:
-        """Write the observations to the bucket if some are unsent; private ones stay on this machine.
+        """Write the observations to the bucket if some are unsent; what is private to this machine stays here.
 
         If the object no longer has `version`, another machine was first, and its observations are merged in before the
         next try.
@@ -157,7 +160,7 @@ class SharedHistory:
         with self._bucket.optional(NOT_SENT):
             for _ in range(_TRIES):
                 shared = tuple(
-                    replace(observation, is_sent=True, is_received=False)
+                    replace(for_team(observation, self._machine()), is_sent=True, is_received=False)
                     for observation in memory.observations
                     if not observation.is_private
                 )
@@ -226,7 +229,7 @@ class SharedHistory:
 
 
 def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
-    """Return the team's observations with this machine's unsent ones.
+    """Return the team's observations with this machine's unsent ones, and with the findings that it keeps to itself.
 
     They are sorted by `position`, an observation's time moved past all that were stored before it, because the
     machines' clocks differ.
@@ -239,16 +242,23 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
             observations=tuple(replace(observation, is_sent=False) for observation in local_memory.observations),
         )
     arrived = set(map(_identity, team.observations))
-    unsent = [
-        observation
-        for observation in local_memory.observations
-        if not observation.is_sent and _identity(observation) not in arrived
-    ]
-    made_here = {_identity(observation) for observation in local_memory.observations if not observation.is_received}
-    shared = (
-        replace(observation, is_received=_identity(observation) not in made_here) for observation in team.observations
-    )
-    observations = tuple(sorted((*shared, *unsent), key=lambda observation: observation.position))
+    made_here = {
+        _identity(observation): observation for observation in local_memory.observations if not observation.is_received
+    }
+    merged = []
+    for observation in team.observations:
+        if own := made_here.get(_identity(observation)):
+            merged.append(back_from_team(observation, own))
+        else:
+            merged.append(replace(observation, is_received=True))
+    for observation in local_memory.observations:
+        if _identity(observation) in arrived:
+            continue
+        if not observation.is_sent:
+            merged.append(observation)
+        elif findings := own_findings(observation):  # a colleague has dropped it, who could not know of these
+            merged.append(replace(observation, findings=findings, details={}, is_private=True))
+    observations = tuple(sorted(merged, key=lambda observation: observation.position))
     return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)
 
 

@@ -63,7 +63,7 @@ class SharedState:
             clock=clock, bucket=self.bucket, journal=self.journal, local=local.locks, user=operator_name
         )
         self.holds = SharedHolds(self.journal, local.holds)
-        self.history = SharedHistory(self.journal, self.copy, local.history)
+        self.history = SharedHistory(self.journal, self.copy, local.history, lambda: self.machine)
         self.logins = SharedLogins(self.bucket, self.copy, clock)
         self.initializations = SharedInitializations(local.folder / "ceremony", self.journal)
 

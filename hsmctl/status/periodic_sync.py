@@ -25,7 +25,8 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Observation, Subject, Topic
+from hsmctl.state.rules.observation import Observation, Subject, Topic, Whose
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.status.rules.key_check import needs_key_check
 from hsmctl.sync.checking.check_sources import is_only_counted
 from hsmctl.sync.checking.checks import SyncChecks
@@ -131,6 +132,8 @@ class PeriodicSyncChecks(Service):
         long_ago = now - max(timedelta(days=1), every)
         observations = recall(self.connection.history, cluster.cluster_id, now).observations
         checks = [check for check in observations if Subject(Topic.USERS) in check.scope.subjects]
+        if any(problem.finding.whose is Whose.OBSERVER for problem in unclosed_problems(observations)):
+            checks = [check for check in checks if not check.is_received]  # no colleague's check can close that
         check = last_sufficient_check(checks, self._listable_users(cluster, checks))
         listed_at = check.at if check and check.at < now + every else long_ago
         attempt = self._attempts.get(cluster.cluster_id)

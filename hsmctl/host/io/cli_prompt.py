@@ -33,6 +33,7 @@ from hsmctl.host.io.cli_answers import (
     without_password,
 )
 from hsmctl.host.io.terminal import Terminal
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 Reply = Secret | Callable[[], str]
 """The answer to a question: a secret, or a function that makes it, such as one that signs a file."""
@@ -179,7 +180,7 @@ class CliDialog:
                 printable(" ".join(text.split())[-300:]),
                 Command("client check", cluster=SAME_CLUSTER),
             )
-        raise Unreachable(
+        raise ConnectionLost(
             command,
             "the connection closed before the result arrived",
             "the command may have run; check before you repeat it",

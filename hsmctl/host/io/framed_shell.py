@@ -25,6 +25,7 @@ from hsmctl.base.text_format import printable, shorten
 from hsmctl.base.time_limit import deadline_for_answer
 from hsmctl.host.client_host import ENDS_ON_HANG_UP, CommandResult
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS, timed_out
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 PYTHON = ("python3", "-I", "-S", "-c")
 RELAY = """
@@ -266,7 +267,7 @@ class FramedShells:
         fix = f"the command may have run; check the load of {self._host} and the connection to it"
         if is_late:
             raise time_limit.timed_out(what, fix=fix)
-        raise Unreachable(what, shell.complaint() or "it ended or printed too much without a result", fix)
+        raise ConnectionLost(what, shell.complaint() or "it ended or printed too much without a result", fix)
 
     def close(self) -> None:
         """End all shells and their programs."""

@@ -23,6 +23,7 @@ from hsmctl.host.io.ssh_connection import SshConnection
 from hsmctl.host.io.ssh_transport import closing_at, time_left
 from hsmctl.host.io.terminal import COLUMNS, KIND, ROWS
 from hsmctl.host.rules.probe import ConnectionFailure
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 
 _CHUNK = 64 * 1024
 
@@ -136,7 +137,7 @@ class SshHost:
         return connection
 
     def _connection_lost_error(self, why: str) -> Unreachable:
-        return Unreachable(f"lost the connection to {self.name}", why, self._connection_fix)
+        return ConnectionLost(f"lost the connection to {self.name}", why, self._connection_fix)
 
     @property
     def _connection_fix(self) -> str:

@@ -49,6 +49,8 @@ class SkippedHost:
     """Whether the host has a fault. One that uses a tunnel or lacks cloudhsm-cli may be as intended."""
     is_cut_off: bool = False
     """Whether it answers and serves the cluster, but did not connect to the HSMs."""
+    has_wrong_ca: bool = False
+    """Whether it is cut off because it does not trust the cluster's CA."""
     may_be_stopped: bool = False
     """Whether the host itself did not answer, which says nothing about the cluster."""
     fix: str = ""

@@ -25,6 +25,10 @@ class HostDown(Unreachable):
     """No SSH connection to a host could be opened, as when its instance is stopped."""
 
 
+class ConnectionLost(Unreachable):
+    """The connection to a host ended before its answer, which says nothing about that host's connection to the HSMs."""
+
+
 class WrongCa(Unreachable):
     """A client has the addresses of a cluster, but does not trust its CA."""
 
@@ -64,11 +68,14 @@ def skipped_host(
         )
     if isinstance(error, Overtaken):
         return SkippedHost(name=name, says=f"{name} gave {error}", is_broken=True, may_be_stopped=not serves, fix=fix)
+    if isinstance(error, ConnectionLost):
+        return SkippedHost(name=name, says=f"{name} could not be asked ({error})", is_broken=True, fix=error.hint)
     is_unprepared = isinstance(error, Unprepared)
     has_addresses = serves or isinstance(error, WrongCa)
     if has_addresses and isinstance(error, Unreachable | DeviceError) and not is_unprepared:
         says = f"{name} did not connect to the HSMs ({error.why or error})"
-        return SkippedHost(name=name, says=says, is_broken=True, is_cut_off=True, fix=fix)
+        has_wrong_ca = isinstance(error, WrongCa)
+        return SkippedHost(name=name, says=says, is_broken=True, is_cut_off=True, has_wrong_ca=has_wrong_ca, fix=fix)
     is_broken = (
         serves or isinstance(error, Unreachable | Denied | UsageError | DamagedConfiguration)
     ) and not is_unprepared

@@ -12,12 +12,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
+from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
-from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, sentence_finding
+from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, Whose, sentence_finding
 from hsmctl.state.rules.open_problems import unclosed_problems
 
 _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
@@ -43,12 +44,12 @@ class PastProbe:
         """The key under which the result is stored; a later probe with the same key replaces it."""
         return Subject(Topic.PROBE, f"{self.client} {self.address}")
 
-    def to_observation(self) -> Observation:
+    def to_observation(self, whose: Whose = Whose.HOST) -> Observation:
         """Return the observation to store.
 
         Its scope is this one path, so it closes only earlier problems of that path. Unless the HSM was reachable, it
         has a finding, which opens a problem. A probe from this machine is marked private, because it says nothing about
-        a colleague's machine.
+        a colleague's machine, and so is one that this machine was not allowed to make.
         """
         details = {
             "client": self.client,
@@ -59,11 +60,13 @@ class PastProbe:
             "why": self.why,
         }
         scope = Scope(subjects=frozenset({self.subject}))
-        observation = Observation(at=self.at, scope=scope, details=details, is_private=self.client == LOCAL)
+        if self.client == LOCAL:
+            whose = Whose.OBSERVER
+        observation = Observation(at=self.at, scope=scope, details=details, is_private=whose is Whose.OBSERVER)
         if self.verdict is NetVerdict.REACHABLE:
             return observation
         says = f"the connection test from {self.client} to {self.hsm_id} failed: {self.why}"
-        finding = replace(sentence_finding(self.subject, says), name=self.client, hsms=(self.hsm_id,))
+        finding = replace(sentence_finding(self.subject, says), name=self.client, hsms=(self.hsm_id,), whose=whose)
         return replace(observation, findings=(finding,))
 
 
@@ -101,7 +104,8 @@ def probes_to_store(
             continue  # no path was tested, and the host may be stopped on purpose
         probe = _past_probe(pair, outcome, now)
         if pair.target.port == PORTS[0] and _supersedes(probe, earlier.get(probe.subject)):
-            yield probe.to_observation()
+            is_refused = isinstance(outcome, Failed) and isinstance(outcome.error, Denied | UsageError)
+            yield probe.to_observation(Whose.OBSERVER if is_refused else Whose.HOST)
 
 
 def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:

@@ -119,7 +119,7 @@ class SqliteHistory:
             return tuple(_load_check(database, row, has_outcomes=has_outcomes) for row in sorted(rows))
 
     def problem_rows(self, cluster_id: str) -> tuple[ProblemRow, ...]:
-        """Return the problems that releases up to commit ee147d6c stored, before there were observations."""
+        """Return the problems that releases up to 0.1.0 stored, before there were observations."""
         with self._open_for_reading() as database:
             tables = _tables(database)
             queries = {

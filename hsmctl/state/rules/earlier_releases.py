@@ -1,4 +1,4 @@
-"""Converts the results that releases up to commit ee147d6c store into observations.
+"""Converts the results that the releases up to 0.1.0 store into observations.
 
 Those releases store rows of problems on this machine (`ProblemRow`), and the verdicts of sync checks (`PastCheck`).
 `recall` converts both with `with_earlier_releases`, so that a problem which was found before an upgrade, or by a
@@ -28,6 +28,7 @@ from hsmctl.state.rules.observation import (
     StoredFinding,
     Subject,
     Topic,
+    Whose,
     sentence_finding,
 )
 from hsmctl.state.rules.past_check import PASSING_VERDICTS, Cell, PastCheck
@@ -63,14 +64,20 @@ def with_earlier_releases(memory: Memory, rows: Sequence[ProblemRow], checks: Se
     # A key that is being copied is no problem, but the guards must know of it.
     relevant_checks = (check for check in checks if check.leaves_problem is not False or check.troubles)
     new_checks = [check for check in relevant_checks if check.at not in memory.check_times]
-    observations = [*memory.observations, *(_convert_check(check, rows) for check in new_checks)]
+    converted = [_convert_check(check, rows) for check in new_checks]
     for stored_at, simultaneous_rows in rows_by_time.items():
-        observations += _convert_rows(stored_at, simultaneous_rows)
+        converted += _convert_rows(stored_at, simultaneous_rows)
+    observations = (*memory.observations, *map(_without_owners, converted))
     return Memory(
         observations=tuple(sorted(observations, key=lambda observation: observation.position)),
         check_times=memory.check_times | {check.at for check in new_checks},
         rows_until=max([memory.rows_until, *rows_by_time]),
     )
+
+
+def _without_owners(observation: Observation) -> Observation:
+    findings = tuple(replace(finding, whose=Whose.UNSAID) for finding in observation.findings)
+    return replace(observation, findings=findings)
 
 
 def _convert_check(check: PastCheck, rows: Sequence[ProblemRow]) -> Observation:

@@ -1,19 +1,21 @@
 """Serializes a cluster's `Memory` as compressed JSON, for the local history and for a team's bucket.
 
 The JSON names here are a stored format, which different releases share. They stay when a field is renamed in the code,
-and a field that is added needs a default.
+and a field that is added needs a default. A colleague's earlier release rewrites the team's file without the members
+that it does not know, but it keeps a finding's `details` as they are. So whose a finding is stands there.
 """
 
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict
 from hsmctl.base.typed_json import StoredForm, read_as, read_member
 from hsmctl.state.rules.check_file import CHECKS, compress_lines, decompress_lines
-from hsmctl.state.rules.observation import Memory, Observation, Scope, SeenKey, StoredFinding
+from hsmctl.state.rules.observation import Memory, Observation, Scope, SeenKey, StoredFinding, Whose
 
 FORMAT = 1
 _FORMS = (
@@ -70,9 +72,22 @@ def unpack_memory(body: bytes) -> Memory:
         if read_member(document, "format", int) > FORMAT:
             why = f"their format is {document['format']}; this hsmctl reads up to {FORMAT}"
             raise Conflict("the stored observations", why, "update hsmctl")
-        return read_as(Memory, document, *_FORMS)
+        memory = read_as(Memory, document, *_FORMS)
     except ValueError as error:
         raise ValueError("the stored observations are damaged") from error
+    observations = (
+        replace(observation, findings=tuple(map(_with_owner, observation.findings)))
+        for observation in memory.observations
+    )
+    return replace(memory, observations=tuple(observations))
+
+
+def _with_owner(finding: StoredFinding) -> StoredFinding:
+    """Take whose a finding is out of its details. A word of a later release counts as none."""
+    match finding.details:
+        case {"whose": str(whose), "machine": str(machine), **details} if whose in tuple(Whose):
+            return replace(finding, whose=Whose(whose), machine=machine, details=details or None)
+    return replace(finding, whose=Whose.UNSAID)
 
 
 def _observation_fields(observation: Observation) -> dict[str, object]:
@@ -117,6 +132,10 @@ def _finding_fields(finding: StoredFinding) -> dict[str, object]:
     those with a good copy.
     """
     key = finding.key
+    details = finding.details
+    if finding.whose is not Whose.UNSAID:
+        evidence = details if isinstance(details, dict) else {}
+        details = {**evidence, "whose": finding.whose, "machine": finding.machine}
     return {
         "subject": finding.subject,
         "id": finding.problem_id,
@@ -128,5 +147,5 @@ def _finding_fields(finding: StoredFinding) -> dict[str, object]:
         "new": finding.is_new,
         "hsms": finding.hsms,
         "holders": finding.holders,
-        "details": finding.details,
+        "details": details,
     }

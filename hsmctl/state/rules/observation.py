@@ -53,6 +53,30 @@ class Topic(StrEnum):
     """Whether a sync check can read one of its sources of evidence, such as CloudWatch's key counts."""
 
 
+HOST_TOPICS = (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)
+"""The topics whose subjects are named after a client host."""
+
+
+class Whose(StrEnum):
+    """Whose fault a finding is. The code that makes the finding says so, and `ownership.py` knows what follows."""
+
+    CLUSTER = "cluster"
+    """Such as a missing key, a locked user, or a refused password in a place that the team shares."""
+    HOST = "host"
+    """A client host has answered, and has a wrong CA, old addresses or a library that cannot start."""
+    OBSERVER = "observer"
+    """Of the machine that looked: a typed password, one of its files, its SSH key or its IAM role."""
+    HOST_OR_OBSERVER = "host or observer"
+    """No answer came, so it cannot be told."""
+    UNSAID = ""
+    """An earlier release has made the finding."""
+
+    @property
+    def may_be_observers(self) -> bool:
+        """Whether another machine may not have the problem."""
+        return self in (Whose.OBSERVER, Whose.HOST_OR_OBSERVER)
+
+
 class Subject(NamedTuple):
     """One part of a cluster: a topic, and the crypto user, client host or source of evidence that it is about."""
 
@@ -144,7 +168,10 @@ class StoredFinding:
     holders: tuple[str, ...] = ()
     """The HSMs that have a good copy: it was read there with its usual value, or every owner's counts show it."""
     details: object = None
-    """Its evidence and next steps, as JSON values."""
+    """Its evidence and next steps, as a JSON object; None if only its sentence is kept."""
+    whose: Whose = Whose.CLUSTER
+    machine: str = ""
+    """The other machine of the team that has found this about its own host `local`; empty for any other finding."""
 
     @property
     def owner(self) -> str:
@@ -254,8 +281,13 @@ class Memory:
 
 
 def cut_off_id(host: str) -> str:
-    """Return the id of the problem that a client host was skipped because it did not connect to the HSMs."""
+    """Return the id of the problem that a client host has answered, but did not connect to the HSMs."""
     return f"{Topic.CLIENT} {host} cut off"
+
+
+def cut_off_finding(host: str, says: str) -> StoredFinding:
+    """Return that problem. Its id depends only on the host, so a repetition is the same problem."""
+    return replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
 
 
 def keys_of(user: str) -> Subject:
@@ -264,6 +296,8 @@ def keys_of(user: str) -> Subject:
 
 
 def sentence_finding(subject: Subject, says: str, cause: str = "") -> StoredFinding:
-    """Return a finding that consists of a sentence only. The sentence is part of its problem id."""
-    name = subject.name if subject.topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY) else ""
-    return StoredFinding(subject=subject, problem_id=" ".join((*subject, says)), says=says, name=name, cause=cause)
+    """Return a finding that consists of a sentence only, which is part of its id. One about a host is that host's."""
+    finding = StoredFinding(subject=subject, problem_id=" ".join((*subject, says)), says=says, cause=cause)
+    if subject.topic in HOST_TOPICS:
+        return replace(finding, name=subject.name, whose=Whose.HOST)
+    return finding

@@ -2,7 +2,7 @@
 
 The observations are replayed in the order of storage (`position`). A finding opens a problem. Only a later observation
 with evidence closes it: the thing was seen to be correct or deleted, its owner or cluster is gone, or an operator
-dismissed the problem. Age makes a problem unknown, never OK.
+dismissed the problem. Age makes a problem unknown, never OK. `ownership.py` says whose observations count.
 
 For example, a key is reported to be on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone,
 so the problem stays open. It is VANISHED at first, and LOST once the audit logs show no deletion.
@@ -23,6 +23,7 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.state.rules.certificates import has_certificates
 from hsmctl.state.rules.observation import RECENT, Memory, Method, Observation, Sighting, StoredFinding, Topic
+from hsmctl.state.rules.ownership import covers, has_lapsed, may_close, may_replace
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 
 _RETENTION = timedelta(days=30)
@@ -79,6 +80,8 @@ def open_problems(observations: Sequence[Observation], cluster: Cluster, now: da
     for problem in unclosed_problems(observations):
         if problem.finding.cause == PARTIAL_PASSWORD and hsm_ids.isdisjoint(problem.finding.hsms):
             continue
+        if has_lapsed(problem.finding, now - problem.found_in.at):
+            continue
         needs_its_hsm = problem.finding.subject.topic is Topic.PROBE
         if not needs_its_hsm or hsm_ids.issuperset(problem.finding.hsms):
             problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))
@@ -110,6 +113,8 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
         earlier: The open problem with the same id before this observation, if any.
     """
     problem = OpenProblem(finding=finding, found_in=observation)
+    if earlier and not may_replace(observation, earlier.finding, earlier.found_in):
+        return earlier
     if earlier and finding.is_new and earlier.finding.is_partial and not earlier.finding.is_new:
         return earlier  # a key that was reported as missing does not become new
     is_incomplete = finding.subject not in observation.scope.subjects
@@ -141,11 +146,13 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
     if hsmctl had sent its deletion.
     """
     finding = problem.finding
-    if observation.follows < problem.found_in.position:
+    if has_lapsed(finding, observation.at - problem.found_in.at):
+        return None
+    if observation.follows < problem.found_in.position or not may_close(observation, finding):
         return problem
     sighting = observation.sightings.get(finding.problem_id)
     if sighting is None:
-        is_in_order = finding.subject in observation.scope.subjects and not finding.can_be_lost
+        is_in_order = covers(observation, finding) and not finding.can_be_lost
         return None if is_in_order else problem
     if sighting is Sighting.DELETION_SENT:
         return problem if problem.vanished_in else replace(problem, deleted_in=observation)

@@ -96,7 +96,16 @@ def _is_about_unknown_host(problem: Problem, facts: Facts) -> bool:
 
 
 def _with_dismissal(problem: Problem, facts: Facts) -> Problem:
-    """Suggest dismissing a host's problem. A person decides, because a colleague's context may still have the host."""
+    """Suggest dismissing a host's problem. A person decides, because a colleague's context may still have the host.
+
+    Another machine's problem with itself gets no command: here, `local` would be the wrong host.
+    """
+    for stored in facts.open_problems:
+        if stored.finding.machine and stored.finding.name == problem.client:
+            says = (
+                f"check the client on {stored.finding.machine} itself; unless it is found again, this ends after a day"
+            )
+            return replace(problem, remedy=Remedy(suggestion=Fix(says=says)))
     dismiss = Command("sync dismiss", problem.client, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
     says = f"this context has no client {problem.client}; if that host is gone for good, dismiss its problems"
     return replace(problem, remedy=Remedy(suggestion=Fix(says=says, command=dismiss)))

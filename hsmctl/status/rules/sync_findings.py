@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.command import Command
@@ -29,8 +29,9 @@ from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.lost_keys import is_lost_key
-from hsmctl.state.rules.observation import Method, Topic
+from hsmctl.state.rules.observation import Method, Topic, cut_off_id
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
+from hsmctl.state.rules.ownership import is_excused
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
@@ -61,8 +62,7 @@ LAST_CHECK = "sync check"
 """The value of `Problem.about` in the finding about the last sync check."""
 _ABSENT_CAUSES = (MISSING, LOST, HALF_DELETED)
 """The causes which mean that an HSM lacks a key."""
-_TRUSTED_FOR = timedelta(hours=1)
-"""How long a check that saw enough outweighs that another machine could not read a source."""
+_EXCUSED = "Another machine may only lack access, so this is no problem for an hour after all keys were listed"
 _TOPICS = {Topic.USERS: StatusTopic.USERS, Topic.POLICIES: StatusTopic.USERS, Topic.CLIENT: StatusTopic.REACH}
 
 
@@ -259,6 +259,7 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
     """
     last_check = facts.last_check
     candidates = []
+    excused = ""
     for problem in filter(_is_about_check, facts.open_problems):
         # The finding about what the check could not see; None if only the check's verdict was stored.
         unseen = from_details(problem.finding.details)
@@ -266,7 +267,8 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             continue  # the host or the HSMs that it could not read are gone
         if unseen and (facts.parking or facts.is_only_counted or not facts.cluster.state.in_service):
             continue  # there is nothing to read
-        if unseen and _is_lack_of_access(problem, unseen, facts):
+        if unseen and is_excused(problem.finding, problem.found_in, facts.last_sufficient_check, facts.at):
+            excused = f". {_EXCUSED}: {unseen.says}"
             continue
         last_or_earlier = "last" if problem.found_in is last_check else "earlier"
         result = replace(
@@ -296,7 +298,7 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             )
         elif not last_check.passed:
             result = replace(result, brief="checked", says="failed; its problems stay listed until they are fixed")
-        candidates.append(replace(result, says=f"last sync check: {result.says}"))
+        candidates.append(replace(result, says=f"last sync check: {result.says}{excused}"))
     if candidates:
         worst = min(candidates, key=lambda result: result.severity.rank)
         yield replace(
@@ -305,17 +307,6 @@ def judge_last_check(facts: Facts, clients_with_problems: set[str]) -> Iterator[
             discriminator=None,
             measurement=Measurement(timestamp=last_check.at if last_check else None),
         )
-
-
-def _is_lack_of_access(problem: OpenProblem, unseen: SyncFinding, facts: Facts) -> bool:
-    """Return whether another machine could not use a source that has just served a check, as for lack of SSH access.
-
-    A finding about a whole source is named after it. One about a host or an HSM is a fault, whoever has found it.
-    """
-    check = facts.last_sufficient_check
-    if check is None or facts.at - check.at > _TRUSTED_FOR:
-        return False
-    return problem.found_in.is_received and unseen.name == unseen.source
 
 
 def _is_about_check(problem: OpenProblem) -> bool:
@@ -359,7 +350,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         if stored.cause == PARTIAL_PASSWORD:
             yield partial_password_problem(problem, facts.cluster.cluster_id)
             continue
-        if is_lost_key(stored):
+        if is_lost_key(stored) or _is_repeated(problem, facts):
             continue
         if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
             continue
@@ -382,6 +373,18 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
         yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
+
+
+def _is_repeated(problem: OpenProblem, facts: Facts) -> bool:
+    """Return whether a host is cut off, and the failure of that check or another problem of the host says more."""
+    stored = problem.finding
+    if stored.problem_id != cut_off_id(stored.name):
+        return False
+    return any(
+        other.finding.subject == stored.subject or (other.found_in is problem.found_in and _is_about_check(other))
+        for other in facts.open_problems
+        if other.finding is not stored
+    )
 
 
 def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:

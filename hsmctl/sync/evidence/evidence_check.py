@@ -58,7 +58,7 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.observation import Memory, Observation, Sighting
+from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.listing.key_labels import KeyLabelCache
@@ -80,6 +80,13 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_findings import drop_needless_count_note, explain_new_hsms, uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.failure_owners import (
+    whose_access,
+    whose_listing,
+    whose_login,
+    whose_report,
+    whose_search,
+)
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages, last_key_digests, listing_details
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
@@ -473,7 +480,7 @@ class EvidenceChecks(Service):
             trust_anchors = console.anchors() if anchors else ()
             return replace(evidence, values=values, tokens=tokens or (), anchors=trust_anchors)
         except HsmctlError as error:
-            return _add_failure(evidence, EvidenceLevel.HOST, error)
+            return _add_failure(evidence, EvidenceLevel.HOST, error, whose_report(error))
 
     def _interrupted_operation_ids(self, cluster: Cluster, operations: Sequence[Operation]) -> list[str]:
         """Return the ids of the cluster's open operations that block changes, and that no process is running."""
@@ -590,10 +597,12 @@ class EvidenceChecks(Service):
             wait: The rule for waiting until new keys are copied to every HSM; None if CloudWatch's counts are not read.
         """
         skipped: list[SkippedHost] = []
+        chosen_host = ""
         host_names = self.connection.host_names(evidence.cluster_id)
         evidence = replace(evidence, has_other_hosts=len(host_names) > 1 and (not host or host in host_names))
         try:
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
+                chosen_host = console.host
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
                 evidence = self._add_host_report(evidence, console, anchors=type_named(evidence.hsm_type).has_mtls)
                 if EvidenceLevel.LOGIN not in levels:
@@ -611,7 +620,10 @@ class EvidenceChecks(Service):
             if not host or host in host_names:
                 is_unserved = isinstance(error, NotServed) and not skipped
                 evidence = replace(evidence, skipped_hosts=tuple(skipped), is_unserved=is_unserved)
-            return _add_failure(replace(evidence, was_cut_short=True), EvidenceLevel.HOST, error)
+            failed_host = chosen_host or next((other.name for other in skipped if other.is_cut_off), "")
+            whose = whose_report(error) if chosen_host else whose_search(error, [host] if host else host_names, skipped)
+            evidence = replace(evidence, failed_host=failed_host, was_cut_short=True)
+            return _add_failure(evidence, EvidenceLevel.HOST, error, whose)
 
     def _add_keys(
         self,
@@ -649,7 +661,7 @@ class EvidenceChecks(Service):
             if isinstance(error, Denied) or user in logins.left_out.errors:
                 evidence = self._add_denial(evidence, user, error)
             else:
-                evidence = _add_failure(evidence, EvidenceLevel.LOGIN, error)
+                evidence = _add_failure(evidence, EvidenceLevel.LOGIN, error, whose_listing(error))
         if listing.connected is not None:
             return replace(evidence, connected=min(len(evidence.hsms_at_start), listing.connected))
         for error in listing.errors.values():
@@ -660,6 +672,7 @@ class EvidenceChecks(Service):
     def _add_denial(self, evidence: ClusterEvidence, user: str, error: HsmctlError) -> ClusterEvidence:
         """Add the reason why a crypto user could not log in, and where its password is stored."""
         source = self.connection.logins.find(evidence.cluster_id, user).source
+        whose = whose_login(error, is_in_aws=source is not None and source.in_aws)
         stored = StoredPassword(user=user.lower())
         with suppress(HsmctlError):  # it only completes the advice
             stored = self.use(PasswordPlaces).stored_password(
@@ -668,6 +681,7 @@ class EvidenceChecks(Service):
         return replace(
             _add_failure(evidence, EvidenceLevel.LOGIN, error),
             failed_logins={**evidence.failed_logins, user.lower(): error},
+            whose_logins={**evidence.whose_logins, user.lower(): whose},
             stored_passwords={**evidence.stored_passwords, user.lower(): stored},
         )
 
@@ -680,7 +694,7 @@ def _count_hsms_again(evidence: ClusterEvidence, cli: CliConsole | CliSession) -
         evidence = replace(evidence, was_cut_short=True)
         if evidence.failures:  # they have the same cause
             return evidence
-        return _add_failure(evidence, EvidenceLevel.HOST, error)
+        return _add_failure(evidence, EvidenceLevel.HOST, error, whose_report(error))
 
 
 def _with_counts(evidence: ClusterEvidence, metrics: RecentMetrics, now: datetime) -> ClusterEvidence:
@@ -728,12 +742,14 @@ def _join_evidence(
             continue
         part = outcome.value
         failures = {**evidence.failures, **part.failures}
+        whose_failures = {**evidence.whose_failures, **part.whose_failures}
         hints = {**evidence.hints, **part.hints}
         # CloudWatch's part has only the counts; the client host's part has everything else.
         if level is EvidenceLevel.CONTROL:
-            evidence = replace(evidence, counts=part.counts, series=part.series, failures=failures, hints=hints)
+            evidence = replace(evidence, counts=part.counts, series=part.series)
         else:
-            evidence = replace(part, counts=evidence.counts, series=evidence.series, failures=failures, hints=hints)
+            evidence = replace(part, counts=evidence.counts, series=evidence.series)
+        evidence = replace(evidence, failures=failures, whose_failures=whose_failures, hints=hints)
     return evidence
 
 
@@ -794,7 +810,18 @@ def _with_listing(evidence: ClusterEvidence, listing: ClusterKeyListing) -> Clus
     )
 
 
-def _add_failure(evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError) -> ClusterEvidence:
-    """Add the reason why a level of evidence could not be read completely."""
-    hints = {**evidence.hints, source: error.hint}
-    return replace(evidence, failures={**evidence.failures, source: str(error)}, hints=hints)
+def _add_failure(
+    evidence: ClusterEvidence, source: EvidenceLevel, error: HsmctlError, whose: Whose | None = None
+) -> ClusterEvidence:
+    """Add why a level of evidence could not be read completely, and whose fault that is if more than the error tells.
+
+    Every machine asks AWS for itself, so a failure there is never a colleague's problem.
+    """
+    if source is EvidenceLevel.CONTROL:
+        whose = Whose.OBSERVER
+    return replace(
+        evidence,
+        failures={**evidence.failures, source: str(error)},
+        whose_failures={**evidence.whose_failures, source: whose or whose_access(error)},
+        hints={**evidence.hints, source: error.hint},
+    )

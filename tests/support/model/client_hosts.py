@@ -40,7 +40,10 @@ class ClientHosts:
         cluster = self._clusters[host]
         if "host down" in cluster.obstacles or not cluster.reached:
             raise Unreachable(f"cloudhsm-cli on {host}", "no answer")
-        yield _Console(self, cluster, cluster.reached)
+        yield self.console(cluster, cluster.reached)
+
+    def console(self, cluster, hsm_ids):
+        return _Console(self, cluster, hsm_ids)
 
 
 class _Console(MemoryConsole):

@@ -112,9 +112,16 @@ def test_the_job_has_the_result_of_its_own_check(team):
     assert team.report()["well"] == 1
 
 
-@pytest.mark.parametrize("lack", ["stop_host", "remove_secret"])
 @pytest.mark.parametrize(
-    ("machine", "minutes", "unknown"), [("laptop", 1, False), ("laptop", 61, True), ("monitor", 1, True)]
+    ("lack", "machine", "minutes", "unknown"),
+    [
+        ("stop_host", "laptop", 1, False),
+        ("stop_host", "laptop", 61, True),
+        ("stop_host", "monitor", 1, True),
+        ("remove_secret", "laptop", 1, False),
+        ("remove_secret", "laptop", 61, False),
+        ("remove_secret", "monitor", 1, True),
+    ],
 )
 def test_what_only_a_colleague_cannot_reach_is_no_problem(team, lack, machine, minutes, unknown):
     assert team.monitor(CRON).code == 0

@@ -96,7 +96,11 @@ def test_what_is_wrong_is_stored_under_its_subject_unless_aws_reports_it(evidenc
 
 @pytest.mark.parametrize(
     ("evidence", "subjects"),
-    [(HEALTHY, []), (UNEQUAL_COUNTS, []), (replace(MISSING_KEY, connected=1), ["keys of ops", "check of host"])],
+    [
+        (HEALTHY, []),
+        (UNEQUAL_COUNTS, []),
+        (replace(MISSING_KEY, connected=1), ["keys of ops", "check of host", "client of app1"]),
+    ],
 )
 def test_a_sync_check_also_stores_what_it_could_not_see(evidence, subjects):
     check = as_sync_check(observed(evidence), judge(evidence))

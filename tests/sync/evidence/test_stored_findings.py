@@ -78,7 +78,8 @@ def test_a_finding_is_stored_and_read_under_the_released_names():
 
 
 def test_every_field_of_a_finding_is_stored():
-    assert {field.name for field in fields(SyncFinding)} - {*to_details(FINDING)} == {"holders"}  # in its Finding
+    in_stored_finding = {"holders", "whose"}
+    assert {field.name for field in fields(SyncFinding)} - {*to_details(FINDING)} == in_stored_finding
 
 
 @pytest.mark.parametrize("name", WORDS)

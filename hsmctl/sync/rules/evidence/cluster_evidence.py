@@ -33,6 +33,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmInfo, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
+from hsmctl.state.rules.observation import Whose
 from hsmctl.sync.rules.listing.key_count import HighestKeyCount, keeps_changing
 from hsmctl.sync.rules.listing.key_scope import KeyScope, UnlistedUser
 from hsmctl.token.rules.key_availability import KeyUnavailable
@@ -245,6 +246,7 @@ class SyncFinding:
     """The HSMs that the cluster had when the problem was first found. Any other has joined since."""
     named_before: tuple[str, ...] = ()
     """The HSMs that an earlier check named, if this one names none, as while a new HSM has no counts."""
+    whose: Whose = Whose.CLUSTER
 
     @property
     def sentence(self) -> str:
@@ -352,6 +354,8 @@ class ClusterEvidence:
     """Whether the audit logs show a key that is newer than the counts, and was not listed."""
     host: str = ""
     """The client host that answered; empty if none did."""
+    failed_host: str = ""
+    """The first client host that answered, but from which cloudhsm-cli could not read the HSMs."""
     has_other_hosts: bool = False
     """Whether the cluster has more than one client host."""
     skipped_hosts: tuple[SkippedHost, ...] = ()
@@ -389,6 +393,8 @@ class ClusterEvidence:
     """The crypto users whose keys were not listed, with the reasons; empty if no listing was tried."""
     failed_logins: Mapping[str, HsmctlError] = field(default_factory=dict)
     """Why a crypto user could not log in."""
+    whose_logins: Mapping[str, Whose] = field(default_factory=dict)
+    """Whose fault each of these failures is."""
     stored_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
     """Where the passwords of those users are stored, and when hsmctl last changed them."""
     enforcement: str = ""
@@ -404,6 +410,7 @@ class ClusterEvidence:
     """The number of keys that cloudhsm-cli announced. If it exceeds `len(keys)`, the listing is incomplete."""
     failures: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """Why a level of evidence could not be read."""
+    whose_failures: Mapping[EvidenceLevel, Whose] = field(default_factory=dict)
     hints: Mapping[EvidenceLevel, str] = field(default_factory=dict)
     """The next step that the error behind each failure suggests."""
     logs: Mapping[str, Sequence[AuditEntry]] = field(default_factory=dict)
@@ -524,6 +531,11 @@ class ClusterEvidence:
         Only their number is known, and not which HSMs they are.
         """
         return not self.was_cut_short and (self.connected or 0) >= max(1, self.members)
+
+    @property
+    def reaches_healthy(self) -> bool:
+        """Whether the client host is connected to as many HSMs as AWS does not report as unhealthy."""
+        return self.connected is not None and self.connected >= self.members - len(self.unhealthy)
 
     @property
     def sees_every_hsm(self) -> bool:

@@ -22,6 +22,7 @@ from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, approvers, incon
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmUser, Role
 from hsmctl.password.rules.stored_password import StoredPassword
+from hsmctl.state.rules.observation import Whose
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     NO_COUNTS,
@@ -95,6 +96,7 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             level,
             headline=f"Could not log in as {user}: " + str(error).removeprefix(f"user {user}: "),
             effect="Its keys were not checked.",
+            whose=evidence.whose_logins.get(user, Whose.CLUSTER),
         )
         if isinstance(error, PinRefused | LoginBlocked):
             stored_password = evidence.stored_passwords.get(user, StoredPassword(user=user))
@@ -124,7 +126,7 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
 
 def _connection_repair(evidence: ClusterEvidence) -> str:
     """Return the command for a client host that is not connected to all healthy HSMs; else empty."""
-    if evidence.connected is None or evidence.connected >= evidence.members - len(evidence.unhealthy):
+    if evidence.connected is None or evidence.reaches_healthy:
         return ""
     if evidence.configured is not None and address_problems(evidence.host, evidence.hsms, evidence.configured):
         return configure_command(evidence.cluster_id, evidence.host, has_other_hosts=evidence.has_other_hosts)
@@ -164,7 +166,8 @@ def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     for level, why in evidence.failures.items():
         if why not in map(str, explained_errors):
             headline = f"{_FAILURE_HEADLINES[level]}: {why}"
-            finding = SyncFinding(kind, level, why, SyncSeverity.UNSEEN, level, headline=headline)
+            whose = evidence.whose_failures.get(level, Whose.CLUSTER)
+            finding = SyncFinding(kind, level, why, SyncSeverity.UNSEEN, level, headline=headline, whose=whose)
             if repair and level is EvidenceLevel.LOGIN:  # keys cannot be listed through a single HSM
                 yield replace(finding, repair=repair)
             else:
@@ -172,7 +175,9 @@ def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     if repair:
         states = "ACTIVE" if evidence.members == active_count else "ACTIVE or DEGRADED"
         says = f"connected to {connected} of {evidence.members} {states} HSMs; its report covers only those"
-        yield SyncFinding(kind, evidence.host, says, SyncSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair)
+        yield SyncFinding(
+            kind, evidence.host, says, SyncSeverity.UNSEEN, EvidenceLevel.HOST, repair=repair, whose=Whose.HOST
+        )
     for hsm_id in evidence.moving:
         says = "being added or removed; it may miss user and policy changes made now"
         yield SyncFinding(kind, hsm_id, says, SyncSeverity.NOTE, EvidenceLevel.CONTROL)

@@ -11,12 +11,14 @@ CloudWatch's counts are not stored, because `status` reads them itself.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import starmap
 
 from hsmctl.cluster.rules.client_addresses import address_problems
 from hsmctl.cluster.rules.client_ownership import STRANDED
+from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.user import FULL, UserDefect
 from hsmctl.state.rules.observation import (
     COUNTED_KEYS,
@@ -29,11 +31,14 @@ from hsmctl.state.rules.observation import (
     StoredFinding,
     Subject,
     Topic,
+    Whose,
+    cut_off_finding,
     cut_off_id,
     keys_of,
     sentence_finding,
 )
 from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.state.rules.ownership import failed_attempt
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
@@ -86,7 +91,7 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
         at=now,
         scope=Scope(subjects=frozenset(subjects), hsms=evidence.member_ids),
         findings=tuple(findings),
-        sightings=_sightings(report, problems, subjects),
+        sightings=_sightings(report, problems, subjects) | _host_sighting(evidence, problems),
         key_count=key_count,
     )
 
@@ -98,7 +103,7 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     crypto users). Each level that the check tried becomes a `CHECK` subject, and what went wrong at that level is
     stored under it. So a later check that reads the level closes those findings. `login` also counts as tried if no
     user's keys have to be listed (`needs_no_login`). If the operator named a host that does not serve the cluster, only
-    `control` counts.
+    `control` counts. A level that may have failed by this machine's own fault closes nobody else's findings.
 
     Two more subjects can be added. `UNEXPLAINED_VERDICT` closes the failed checks of earlier releases, which stored
     only a verdict. `COUNTED_KEYS` marks a check that compared all keys by count alone, as the settings allow
@@ -115,7 +120,9 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         levels.add(EvidenceLevel.LOGIN)
     if evidence.asked_wrong_host:
         levels = {EvidenceLevel.CONTROL}
-    subjects = {Subject(Topic.CHECK, level) for level in levels}
+    problems = [_with_owner(finding, evidence) for finding in report.problems if finding.source in levels]
+    unread = {Subject(Topic.CHECK, finding.source) for finding in problems if finding.whose.may_be_observers}
+    subjects = {Subject(Topic.CHECK, level) for level in levels} - unread | set(map(failed_attempt, unread))
     if EvidenceLevel.HOST in levels:
         subjects.add(UNEXPLAINED_VERDICT)
     unlisted_users = evidence.key_scope.open_users if evidence.key_scope else ()
@@ -129,21 +136,44 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
     # reads itself, and those about an earlier problem whose key or user is no longer listed (GONE).
     check_failures = [
         stored_finding(finding, Subject(Topic.CHECK, finding.source))
-        for finding in report.problems
-        if finding.source in levels
-        and not is_cluster_problem(finding)
-        and finding.kind is not EvidenceKind.COUNT
-        and finding.cause != GONE
+        for finding in problems
+        if not is_cluster_problem(finding) and finding.kind is not EvidenceKind.COUNT and finding.cause != GONE
     ]
     return replace(
         observation,
         scope=replace(observation.scope, subjects=observation.scope.subjects | subjects),
-        findings=(*observation.findings, *check_failures[:MOST_DETAILED]),
+        findings=(*observation.findings, *check_failures[:MOST_DETAILED], *_cut_off_hosts(report, levels)),
         verdict=report.verdict,
         says=report.summary,
         unlisted_users=unlisted_users,
         details=details,
     )
+
+
+def _with_owner(finding: SyncFinding, evidence: ClusterEvidence) -> SyncFinding:
+    """Keep to this machine that its check through `local` failed. The team hears of that host's own problem."""
+    if finding.whose is Whose.HOST and LOCAL in (evidence.host, evidence.failed_host):
+        return replace(finding, whose=Whose.OBSERVER)
+    return finding
+
+
+def _cut_off_hosts(report: CoverageReport, levels: Collection[EvidenceLevel]) -> Iterator[StoredFinding]:
+    """Yield a problem for each client host that has failed the check. A check through another host does not close it.
+
+    That a host misses HSMs is its problem only while AWS reports nothing that could explain it. If several do, only the
+    first gets one: the fault may be the cluster's, and a check after its end would not try the others.
+    """
+    evidence = report.evidence
+    failures = [finding for finding in report.problems if finding.whose is Whose.HOST and finding.source in levels]
+    if not failures:
+        return
+    sentences = {}
+    host = evidence.failed_host or evidence.host
+    if host and evidence.active and not (evidence.unhealthy or evidence.degraded or evidence.moving):
+        sentences[host] = f"client {host}: {failures[0].says}"
+    if not evidence.host:  # otherwise the choice of the host has stored them
+        sentences |= {other.name: f"client {other.says}" for other in evidence.skipped_hosts if other.has_wrong_ca}
+    yield from starmap(cut_off_finding, sentences.items())
 
 
 def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
@@ -215,7 +245,7 @@ def subject_of(finding: SyncFinding) -> Subject | None:
 
 
 def is_cluster_problem(finding: SyncFinding) -> bool:
-    """Return whether a finding is stored as a problem of the cluster, and not only as a failure of this check.
+    """Return whether a finding is stored under its own subject, and not only as a failure of this check.
 
     It must have a subject, and be one of three things: a difference between HSMs or another fault (the severities DRIFT
     and ATTRIBUTES), a refused password, or a key that is not on every HSM. Such a key counts at any severity, even if
@@ -236,9 +266,12 @@ def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = T
     Args:
         detailed: Whether to store its evidence and steps too.
     """
+    id_parts = [*subject, finding.kind, finding.name]
+    if finding.whose.may_be_observers:  # it must not replace what others have found
+        id_parts.append(finding.whose)
     return StoredFinding(
         subject=subject,
-        problem_id=" ".join((*subject, finding.kind, finding.name)),
+        problem_id=" ".join(id_parts),
         says=finding.sentence,
         name=finding.name,
         cause=finding.cause,
@@ -247,6 +280,7 @@ def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = T
         hsms=finding.hsms,
         holders=finding.holders,
         details=to_details(finding) if detailed else None,
+        whose=finding.whose,
     )
 
 
@@ -284,9 +318,7 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
     although `subjects` says that its user's keys were listed completely. A key that was stored without its user could
     be anybody's, so `UNATTRIBUTED_KEYS` counts only if every crypto user's keys were listed (`sees_every_key`).
 
-    Two corrections follow. A key whose proof had failed is never marked as in order here, because a listing does not
-    use the key. The problem that this client host did not connect to the HSMs (`cut_off_id`) is in order, since it just
-    has.
+    A key whose proof had failed is never marked as in order here, because a listing does not use the key.
 
     If the users were listed, what `_user_sightings` says overrides the other sightings, except those that are in order.
     """
@@ -303,13 +335,20 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
         subjects = subjects - {UNATTRIBUTED_KEYS}
     sightings = key_sightings(problems, is_consistent, subjects)
     for problem in problems:
-        if problem.finding.problem_id == cut_off_id(evidence.host):
-            sightings[problem.finding.problem_id] = Sighting.IN_ORDER
         if problem.finding.cause == FAILED_PROOF and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
             del sightings[problem.finding.problem_id]
     if Subject(Topic.USERS) in subjects:
         sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order_sightings(sightings)
     return sightings
+
+
+def _host_sighting(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> dict[str, Sighting]:
+    """Return that the client host is no longer cut off, if it was, and now reaches every HSM that works."""
+    problem_id = cut_off_id(evidence.host)
+    is_connected = bool(evidence.connected) and evidence.reaches_healthy and not evidence.was_cut_short
+    if is_connected and any(problem.finding.problem_id == problem_id for problem in problems):
+        return {problem_id: Sighting.IN_ORDER}
+    return {}
 
 
 def _in_order_sightings(sightings: dict[str, Sighting]) -> dict[str, Sighting]:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.base.evidence import Ok
+from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.text_format import short_label
 from hsmctl.state.rules.observation import (
     UNATTRIBUTED_KEYS,
@@ -24,6 +24,7 @@ from hsmctl.state.rules.observation import (
     StoredFinding,
     Subject,
     Topic,
+    Whose,
     keys_of,
     sentence_finding,
 )
@@ -38,6 +39,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
     some_hsms,
 )
+from hsmctl.sync.rules.evidence.failure_owners import whose_access
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
 from hsmctl.sync.rules.evidence.sightings import key_sightings, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -174,7 +176,23 @@ def observe_hsms(
 def _verdict_finding(subject: Subject, report: Report) -> StoredFinding:
     """Return a finding that has only the report's sentence, for a failure that no key's finding explains."""
     finding = sentence_finding(subject, f"sync check: {report.words}")
-    return replace(finding, problem_id=" ".join((*subject, report.verdict)))
+    problem_id = " ".join((*subject, report.verdict))
+    if _lacks_only_access(report):
+        return replace(finding, problem_id=f"{problem_id} {Whose.OBSERVER}", whose=Whose.OBSERVER)
+    return replace(finding, problem_id=problem_id)
+
+
+def _lacks_only_access(report: Report) -> bool:
+    """Return whether a comparison failed only for this machine's logins or settings.
+
+    A locked user and a refused password that the team shares are found by the check of the cluster's evidence.
+    """
+    if report.differences or report.scope.uneven or report.unread_keys != report.user_failures:
+        return False
+    errors = [reading.outcome.error for reading in report.readings if isinstance(reading.outcome, Failed)]
+    if 0 < len(errors) < len(report.readings):  # what some replicas accept is not this machine's fault
+        return False
+    return bool(errors or report.user_failures) and all(whose_access(error) is Whose.OBSERVER for error in errors)
 
 
 def _sightings(

@@ -1,0 +1,232 @@
+"""The model with client hosts that can be wrong by themselves, and with machines that each lack something else."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import cache
+
+from cryptography.hazmat.primitives.asymmetric import ec
+from support.aws.memory_secrets import MemorySecrets
+from support.host.memory_clients import ADMIN_PASSWORD, MemoryClients
+from support.initialization import certificates
+from support.model.client_hosts import ClientHosts
+from support.model.machine import Machine
+from support.model.timeline import MachineClock
+from support.model.true_cluster import USERS, TrueCluster
+from support.model.walk import Setting, walking
+from support.sample_cluster import NOW
+
+from hsmctl.aws.cluster import Certificates
+from hsmctl.base.errors import Denied, DeviceError, Unreachable
+from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.host.rules.skipped_hosts import HostDown
+
+FIRST_HOST = "orders-host"
+SECOND_HOST = "orders-spare"
+LOCAL = "local"
+_TWENTY_YEARS = (-30, 7300)
+
+
+@cache
+def _authority(name):
+    return certificates.root(name, NOW, days=_TWENTY_YEARS)
+
+
+@cache
+def _cluster_certificate():
+    return _authority("customer").sign(certificates.csr(ec.generate_private_key(ec.SECP256R1())), NOW, _TWENTY_YEARS)
+
+
+@dataclass
+class TrueHost:
+    cluster: TrueCluster
+    addresses: tuple[str, ...]
+    faults: set[str] = field(default_factory=set)
+    """Any of `wrong CA`, `library`, `no route`, `one route` and `silent`."""
+
+    @property
+    def ca(self):
+        return _authority("another" if "wrong CA" in self.faults else "customer").pem
+
+
+class Team:
+    """`orders` has two client hosts, and `billing` one. The crypto users' passwords are in Secrets Manager."""
+
+    def __init__(self, walk, setting):
+        self.cloud = walk.cloud
+        self.bucket = walk.bucket
+        self.setting = setting
+        self.folder = walk.machines[0].folder.parent
+        self.orders, self.billing = walk.clusters
+        self.secrets = MemorySecrets()
+        self.secrets.secrets = {f"hsm/{user}": {"AWSCURRENT": ADMIN_PASSWORD} for user in ("admin", *USERS)}
+        clusters = {FIRST_HOST: self.orders, SECOND_HOST: self.orders, self.billing.host: self.billing}
+        self.hosts = {name: self.new_host(cluster) for name, cluster in clusters.items()}
+        signed = Certificates(cluster=_cluster_certificate())
+        for cluster_id, cluster in self.cloud.held.items():
+            self.cloud.held[cluster_id] = replace(cluster, certificates=signed)
+
+    def new_host(self, cluster):
+        return TrueHost(cluster, self.addresses(cluster, cluster.hsms))
+
+    def addresses(self, cluster, hsm_ids):
+        return tuple(hsm.address for hsm in self.cloud.held[cluster.cluster_id].hsms if hsm.hsm_id in hsm_ids)
+
+    def reached_from(self, host):
+        """A client learns of all HSMs from the first that answers."""
+        cluster = host.cluster
+        knows_one = {*host.addresses} & {*self.addresses(cluster, cluster.reached)}
+        if not knows_one or host.faults & {"wrong CA", "no route"}:
+            return []
+        return cluster.reached[: -1 if "one route" in host.faults else None]
+
+
+class Member(Machine):
+    """A machine of the team. With `is_client`, it is itself the only host of `orders` that its settings name."""
+
+    def __init__(self, team, name, *, is_client=False):
+        cloud = team.cloud
+        super().__init__(team.folder / name, cloud, team.bucket, MachineClock(cloud.timeline), USERS, team.setting)
+        self.team = team
+        self.lacks = set()
+        """Any of `SSH key`, `VPN` and `IAM role`."""
+        self.typed = ADMIN_PASSWORD
+        self.hosts = dict(team.hosts)
+        if is_client:
+            self.hosts = {LOCAL: team.new_host(team.orders), team.billing.host: team.hosts[team.billing.host]}
+        self.consoles = _Consoles(self)
+        self.clients = _Clients(self)
+        self.tokens.load = self._start_library
+        self.aws.client = lambda *_: team.secrets
+        self.context = self._team_context()
+
+    def reach(self, name):
+        """Return a host, or fail as SSH would."""
+        host = self.hosts[name]
+        if name != LOCAL and ("silent" in host.faults or "VPN" in self.lacks):
+            raise HostDown(f"cannot connect to {name}", "timed out")
+        if name != LOCAL and "SSH key" in self.lacks:
+            raise Denied(f"{name} refused the login", "no key was accepted")
+        return host
+
+    def keep_password(self, password):
+        """Read the first crypto user's password from a file of this machine."""
+        file = self.team.folder / f"{self.name}.password"
+        file.touch(mode=0o600)
+        file.write_text(password)
+        self.context = replace(self.context, password=Source(SourceKind.FILE, (str(file),)))
+        return file
+
+    def type_password(self, password):
+        self.typed = password
+        self.context = replace(self.context, password=Source(SourceKind.PROMPT))
+
+    def regain_access(self):
+        self.lacks.clear()
+        self.context = self._team_context()
+
+    def lose_state(self):
+        shutil.rmtree(self.folder)
+        self.folder.mkdir(mode=0o700)
+
+    def hsmctl(self, context=None, **options):
+        return super().hsmctl(context, **{"ask": lambda _: Secret(self.typed), **options})
+
+    def stand_in(self, connection):
+        super().stand_in(connection)
+        if "IAM role" in self.lacks:
+            connection.outside[AwsMetrics] = _DeniedMetrics()
+
+    def _follow_cloud(self):
+        """Nobody keeps the hosts up to date."""
+
+    def _start_library(self, replica, deadline):
+        host = self.reach(replica.name)
+        if "library" in host.faults or not self.team.reached_from(host):
+            raise DeviceError(replica.name, "C_Initialize: CKR_GENERAL_ERROR")
+
+    def _team_context(self):
+        places = {user: Source(SourceKind.SECRETS_MANAGER, (f"hsm/{user}",)) for user in ("admin", *USERS)}
+        sections = {
+            cluster.cluster_id: ClusterEntry(
+                clients=tuple(name for name, host in self.hosts.items() if host.cluster is cluster)
+            )
+            for cluster in self.plane.true.values()
+        }
+        return replace(
+            self.context,
+            clients=tuple(ClientEntry(name=name, host="" if name == LOCAL else name) for name in self.hosts),
+            cluster=sections,
+            password=places.pop(USERS[0]),
+            passwords=places,
+        )
+
+
+class _DeniedMetrics:
+    def __getattr__(self, name):
+        def refuse(*_, **__):
+            raise Denied("cloudwatch:GetMetricData", "not authorized")
+
+        return refuse
+
+
+class _Consoles(ClientHosts):
+    def __init__(self, member):
+        usual = member.consoles
+        super().__init__(usual.cloud, usual.clock, usual.breaker, reads_each_hsm=usual.reads_each_hsm)
+        self._member = member
+
+    def names(self):
+        return tuple(self._member.hosts)
+
+    @contextmanager
+    def open(self, host, cluster_id, config=""):
+        true_host = self._member.reach(host)
+        hsm_ids = self._member.team.reached_from(true_host)
+        console = self.console(true_host.cluster, hsm_ids or list(true_host.cluster.hsms))
+        console.host = host
+        console.view.addresses = true_host.addresses
+        console.view.trusted_cas[host] = true_host.ca
+        if not hsm_ids:
+            console.hsms = console.users = _connect_to_none
+        yield console
+
+
+def _connect_to_none():
+    raise Unreachable("cloudhsm-cli", "Failed to initialize hsm1 context: the client cannot reach any HSM")
+
+
+class _Clients(MemoryClients):
+    def __init__(self, member):
+        super().__init__({}, member.clock.now, retry="standard")
+        self._member = member
+
+    def names(self):
+        return tuple(self._member.hosts)
+
+    def inspect(self, host):
+        true_host = self._member.reach(host)
+        self.hosts[host] = true_host.addresses
+        self.cluster_id = true_host.cluster.cluster_id
+        self.ca = true_host.ca
+        return super().inspect(host)
+
+    def configure(self, host, component, options):
+        name, *values = options
+        if name == "-a":
+            self._member.reach(host).addresses = tuple(value for value in values if value[0].isdigit())
+
+    def install_ca(self, host, path, certificate):
+        self._member.reach(host).faults.discard("wrong CA")
+
+
+@contextmanager
+def working_team(seed=0, *, shares_state=True):
+    setting = Setting(seed=seed, shares_state=shares_state, is_late=True, reads_each_hsm=True)
+    with walking(setting) as walk:
+        walk.cloud.before_deletion = lambda *_: None
+        yield Team(walk, setting)
