@@ -137,6 +137,12 @@ def certificate_readings(observations: Iterable[Observation]) -> dict[tuple[Cert
     return readings
 
 
+def count_stored(observations: Iterable[Observation]) -> int:
+    """Return how many certificates the HSMs stored when they were last listed. Every crypto user lists the same."""
+    reading = certificate_readings(observations).get((CertificateKind.STORED, ""))
+    return len({(stored.name, stored.sha256) for stored in reading.certificates}) if reading else 0
+
+
 def merged_certificates(
     earlier: CertificateReading | None, seen: Sequence[SeenCertificate], read_parts: Collection[str]
 ) -> tuple[SeenCertificate, ...]:

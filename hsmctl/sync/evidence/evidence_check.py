@@ -58,6 +58,7 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
+from hsmctl.state.rules.certificates import count_stored
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.evidence.new_hsms import new_hsms
@@ -198,6 +199,7 @@ class EvidenceChecks(Service):
             zones={hsm.hsm_id: hsm.zone for hsm in cluster.hsms},
             hsm_type=cluster.hsm_type,
             copies_take_time=bool(self.context.conveniences.replication_grace),
+            stored_certificates=count_stored(memory.observations),
             hsms=cluster.hsms,
             moving=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state in _JOINING_OR_LEAVING),
             degraded=tuple(hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.DEGRADED),

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.text_format import pluralize, user_names
 from hsmctl.state.rules.observation import StoredFinding, Subject, Topic
@@ -26,7 +27,14 @@ from hsmctl.sync.rules.checking.required_keys import (
     require_keys,
     settled_exit,
 )
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    EvidenceKind,
+    EvidenceLevel,
+    NextStep,
+    StepAction,
+    SyncFinding,
+    SyncSeverity,
+)
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.replicas.comparison import Report
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -127,12 +135,30 @@ def evidence_result(
         code = settled_exit(report)
     if requirements.full_scope and not report.full_scope and code is ExitCode.OK:
         level = EvidenceLevel.LOGIN
+        steps = _steps_to_full_scope(report, required)
         unmet = SyncFinding(
-            EvidenceKind.COUNT, "scope", report.scope, SyncSeverity.UNSEEN, level, headline=_PARTIAL_SCOPE
+            EvidenceKind.COUNT, "scope", report.scope, SyncSeverity.UNSEEN, level, headline=_PARTIAL_SCOPE, steps=steps
         )
         report = replace(report, findings=(unmet, *report.findings), verdict=SyncVerdict.INCOMPLETE)
         code = report.exit_code
     return EvidenceResult(cluster=cluster, levels=levels, report=report, exit_code=code, leaves_problem=leaves_problem)
+
+
+def _steps_to_full_scope(report: CoverageReport, required: RequiredUsers) -> tuple[NextStep, ...]:
+    """Return what an operator can do about a check that has passed without a full scope."""
+    cluster_id = report.evidence.cluster_id
+    scope = report.evidence.key_scope
+    if scope and scope.complete and scope.unseen_keys:
+        says = "AWS's count may include stored certificates, and is some minutes old. List them, then check again."
+        return (NextStep(StepAction.REPAIR, "", says, Command("key cert list", cluster=cluster_id), due=True),)
+    if scope and scope.complete:
+        return (NextStep(StepAction.WAIT, "", "Check again when AWS has a count of every HSM.", due=True),)
+    gap = listing_gap(scope, required) if scope and scope.missing else None
+    if gap and (password_steps := gap.steps[:-1]):  # the last one accepts counts, which is no full scope
+        return password_steps
+    says = "Only a check that logs in as every crypto user can. To accept what the settings allow, require less."
+    require_less = Command("sync check", cluster=cluster_id, options={"--require-keys": True})
+    return (NextStep(StepAction.REPAIR, "", says, require_less, due=True),)
 
 
 def has_sync_problem(unresolved: Iterable[StoredFinding], required: RequiredUsers) -> bool:

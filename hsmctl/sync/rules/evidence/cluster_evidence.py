@@ -350,6 +350,8 @@ class ClusterEvidence:
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)
     """All CloudWatch values that were read: the timed samples, by metric and then by HSM id."""
+    stored_certificates: int = 0
+    """How many certificates the HSMs are known to store. CloudWatch may count them as keys."""
     has_uncounted_key: bool = False
     """Whether the audit logs show a key that is newer than the counts, and was not listed."""
     host: str = ""

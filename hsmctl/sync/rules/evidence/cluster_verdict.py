@@ -307,7 +307,8 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
     """Return how much could be seen, in one line, and whether that was everything.
 
     Everything was seen if the client host reaches all HSMs, cloudhsm-cli listed as many keys as it announced (`total`),
-    AWS has a count that is no higher, and no crypto user's keys are left out (`key_scope.complete`).
+    no crypto user's keys are left out (`key_scope.complete`), and AWS has a count that is no higher than the keys and
+    the certificates that are known to be stored.
     """
     parts = [pluralize(len(evidence.active), "ACTIVE HSM")]
     if evidence.connected is not None:
@@ -326,7 +327,8 @@ def _scope(evidence: ClusterEvidence) -> tuple[str, bool]:
         parts.append(f"the HSMs report {highest_count:,} token keys; {highest_count - listed:,} were only counted")
         if highest_count - listed <= _MOST_CERTIFICATES:
             parts.append("that count may include stored certificates")
-    complete = evidence.total in (None, listed) and highest_count is not None and highest_count <= listed
+    is_count_explained = highest_count is not None and highest_count <= listed + evidence.stored_certificates
+    complete = evidence.total in (None, listed) and is_count_explained
     return "; ".join(parts), complete and key_scope.complete and evidence.reaches_all
 
 
