@@ -314,7 +314,8 @@ class Cloud(FakePlane):
 
     def _new_hsm(self, zone, state, address=None):
         hsm_id = self._new_id("hsm")
-        return hsm(hsm_id, zone, address or f"127.16.9.{self._number}", state)
+        block, place = divmod(self._number, 256)
+        return hsm(hsm_id, zone, address or f"127.16.{9 + block}.{place}", state)
 
     def _new_id(self, kind):
         self._number += 1
