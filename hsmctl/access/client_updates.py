@@ -181,6 +181,15 @@ class ClientUpdates(Service):
             leaving_alone=_with_final_report(leaving_alone, cluster),
         )
 
+    def as_in(self, plan: Plan, confirmed: Plan) -> Plan:
+        """Return the plan with updates of the hosts if the `confirmed` one has them."""
+        choice = self.choice(plan)
+        if choice is None:
+            return plan
+        if any(step.action == AccessAction.UPDATE_CLIENTS for step in confirmed.steps):
+            return choice.updating_plan(ReportInputs.of(confirmed.steps[-1].inputs).allow_stale)
+        return choice.leaving_alone
+
     def _require_host_for_key_checks(self, plan: Plan, cluster: Cluster, hosts: _ClassifiedHosts) -> Plan:
         """Add a failed precondition if the plan would stop halfway for lack of a connected host.
 

@@ -200,7 +200,7 @@ def plan_repair(connection: Connection, cluster: Cluster, hsm: str, waivers: Wai
     from hsmctl.access.reach_check import ReachCheck
     from hsmctl.sync.repairing.hsm_repair import HsmRepairs
 
-    plan = connection.use(HsmRepairs).plan(cluster, hsm, waivers, wait)
+    plan = connection.use(HsmRepairs).plan(cluster, hsm, waivers, wait, connection.use(ReachCheck).blocked_zones)
     return connection.use(ReachCheck).add_reach_check(plan, waivers)
 
 

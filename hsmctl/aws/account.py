@@ -27,6 +27,7 @@ from hsmctl.base.settings import Context
 from hsmctl.base.text_format import list_names
 
 T = TypeVar("T")
+OnReading = Callable[[Sequence[Cluster]], None]
 
 
 class Account:
@@ -36,14 +37,16 @@ class Account:
     precondition of one, must not run with the cache on.
     """
 
-    def __init__(self, open_aws: Callable[[], Aws], context: Context) -> None:
+    def __init__(self, open_aws: Callable[[], Aws], context: Context, on_reading: OnReading) -> None:
         """Prepare the account. `open_aws` is called when the first request is needed.
 
         Args:
             context: The selected settings. They may pin the account's id, and limit hsmctl to a list of cluster ids
                 ("the context's clusters"). Without that list, all clusters of the region count.
+            on_reading: Gets the clusters whenever AWS has described some.
         """
         self._open_aws = open_aws
+        self._on_reading = on_reading
         self._account_id = context.account_id
         self._context_cluster_ids = tuple(context.clusters)
         self._lock = Lock()
@@ -102,7 +105,7 @@ class Account:
             (listed_ids for listed_ids in listings if not listed_ids or (ids and set(ids) <= set(listed_ids))),
             tuple(ids),
         )
-        clusters = self.read_once(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
+        clusters = self.read_once(("clusters", *requested_ids), lambda: self._read_clusters(requested_ids))
         names = {cluster.cluster_id: cluster.name for cluster in clusters if cluster.state is not ClusterState.DELETED}
         with self._lock:
             # Only after a listing of all clusters, or of the context's, is it known whether a name is unique.
@@ -158,6 +161,11 @@ class Account:
         # `plane_in` gives the CloudHSM API of another region, here with two tries for each request.
         clusters_there = self.read_once(("clusters in", region), lambda: self._aws.plane_in(region, 2).clusters())
         return cluster, (*clusters, *clusters_there)
+
+    def _read_clusters(self, ids: Sequence[str]) -> tuple[Cluster, ...]:
+        clusters = self._aws.plane.clusters(ids)
+        self._on_reading(clusters)
+        return clusters
 
     def _search_other_regions(self, cluster_id: str) -> Cluster:
         unread_regions = []
@@ -256,7 +264,7 @@ class Account:
         """Start to read these clusters, or the context's, so that they arrive while the caller is checked."""
         requested_ids = tuple(ids or self._context_cluster_ids)
         if not self.has_asked(("clusters",)):
-            self.prefetch(("clusters", *requested_ids), lambda: self._aws.plane.clusters(requested_ids))
+            self.prefetch(("clusters", *requested_ids), lambda: self._read_clusters(requested_ids))
 
     def _get_or_start(self, question: Hashable, read: Callable[[], T], *, background: bool) -> Future[T]:
         """Return the cached future for `question`, or start `read` and return its future."""

@@ -56,6 +56,10 @@ class ClusterState(OpenScale):
         return self is ClusterState.MODIFY_IN_PROGRESS or self in rollback
 
 
+SERVING_STATES = frozenset({ClusterState.ACTIVE, ClusterState.DEGRADED})
+"""The states between which a cluster may change when an HSM fails or is replaced."""
+
+
 class HsmState(OpenScale):
     """CloudHSMv2 `HsmState`, in lower case."""
 
@@ -190,6 +194,12 @@ class Cluster:
         """
         return len(self.active_hsms) + sum(hsm.is_degraded_member for hsm in self.hsms)
 
+    @property
+    def doubles(self) -> tuple[Hsm, ...]:
+        """The HSMs that AWS is creating on the interface of one that still serves; they do not enlarge the cluster."""
+        interfaces = {hsm.eni_id for hsm in self.hsms if hsm.state is HsmState.ACTIVE or hsm.is_degraded_member} - {""}
+        return tuple(hsm for hsm in self.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS and hsm.eni_id in interfaces)
+
     def hsms_by_zone(self) -> dict[str, tuple[Hsm, ...]]:
         """Return every zone of the cluster with its HSMs, empty zones too, zones sorted."""
         zones = sorted(set(self.subnets) | {hsm.zone for hsm in self.hsms})
@@ -222,10 +232,11 @@ def check_may_create_hsm(cluster: Cluster, zone: str) -> None:
 
     Raises:
         Conflict: the cluster's state does not allow it, or the cluster has no subnet in the zone (user guide,
-            create-hsm; a second HSM is refused before activation).
+            create-hsm; a second HSM is refused before activation). Whether a DEGRADED cluster gets one is UNCONFIRMED,
+            so AWS is asked.
     """
     is_first_hsm = not cluster.hsms and cluster.state is ClusterState.UNINITIALIZED
-    if not is_first_hsm and cluster.state is not ClusterState.ACTIVE:
+    if not is_first_hsm and cluster.state not in SERVING_STATES:
         raise Conflict(
             f"{cluster.cluster_id} is {cluster.state}",
             "HSMs can only be added to an ACTIVE cluster, or to an UNINITIALIZED one without HSMs",
@@ -299,6 +310,8 @@ def next_command(cluster: Cluster) -> str:
             return Command("cluster init run", cluster=cluster_id)
         case ClusterState.INITIALIZED:
             return Command("cluster activate", cluster=cluster_id)
+        case ClusterState.ACTIVE | ClusterState.DEGRADED if not all(hsm.state.settled for hsm in cluster.hsms):
+            return Command("hsm wait", cluster=cluster_id) + ", then try again"
         case ClusterState.ACTIVE:
             return Command("cluster show", cluster=cluster_id)
         case ClusterState.DELETED | ClusterState.DELETE_IN_PROGRESS:

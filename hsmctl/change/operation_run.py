@@ -13,8 +13,8 @@ attempt.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Generator, Iterator
-from contextlib import closing
+from collections.abc import Callable, Generator
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
@@ -55,6 +55,10 @@ _CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
 
 
+class _Overtaken(Exception):
+    """Ends an operation whose remaining steps have become pointless."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationRun:
     """One operation while it runs."""
@@ -70,10 +74,10 @@ class OperationRun:
     _done: dict[int, StepResults] = field(default_factory=dict)
     """The results of the steps that this run has finished, by their numbers."""
 
-    def events(self) -> Iterator[Event]:
+    def events(self) -> Generator[Event, None, OperationFinished]:
         """Run the unfinished steps, and yield events about their progress. Nothing runs unless they are consumed.
 
-        The journal stores each step's results under `found`.
+        The journal stores each step's results under `found`. The last event is returned instead, for the caller.
         """
         operation = self.operation
         yield OperationStarted(operation.operation_id, operation.plan)
@@ -81,7 +85,11 @@ class OperationRun:
         for record in operation.left:
             if ENDED_EARLY in results:
                 break
-            step_results = yield from self._run_step(record, results)
+            try:
+                step_results = yield from self._run_step(record, results)
+            except _Overtaken as overtaken:
+                results[ENDED_EARLY] = str(overtaken)
+                break
             results.update(step_results)
             self._done[record.number] = step_results
             self.checks.read_back(record.number, results)
@@ -91,7 +99,7 @@ class OperationRun:
         self.playbook.afterwards(operation.plan)
         self.playbook.check_result(operation.plan, self.checks.final_results(results))
         self.checks.check_complete()
-        yield OperationFinished(operation.operation_id, results)
+        return OperationFinished(operation.operation_id, results)
 
     def _run_step(self, record: StepRecord, results: StepResults) -> Generator[Event, None, StepResults]:
         """Run one step unless it has already happened, and return its results.
@@ -214,6 +222,7 @@ class OperationRun:
     ) -> StepResults:
         """Refuse the step if a check fails, and return what to store at its start."""
         try:
+            self._end_if_overtaken()
             self._read_secrets(record, runner)
             self._check(record, results, check_times)
             if runner.before:
@@ -275,6 +284,9 @@ class OperationRun:
 
         A wait raises Conflict for a state from which AWS cannot finish, such as a failed copy.
         """
+        if isinstance(error, Conflict):
+            with suppress(HsmctlError):
+                self._end_if_overtaken()
         if isinstance(error, Conflict) and not record.changed and (note := self._stop_note()):
             self._record("operation-abandoned", reason=str(error))
             raise OperationFailed(error.what, error.why + f"; {note}", error.hint) from error
@@ -284,6 +296,10 @@ class OperationRun:
             self._record("operation-abandoned", reason=str(error))
         elif not self._has_changed_something():
             self._record("operation-refused")
+
+    def _end_if_overtaken(self) -> None:
+        if why := self.playbook.overtaken(self.operation.plan):
+            raise _Overtaken(why)
 
     def _stop_note(self) -> str:
         return self.playbook.stop_note(self.operation.with_done(self._done))

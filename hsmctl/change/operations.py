@@ -24,7 +24,7 @@ from hsmctl.change.operation_run import OperationRun, run_without_lock
 from hsmctl.change.playbook import Playbook as Playbook
 from hsmctl.change.playbook import Reader as Reader
 from hsmctl.change.playbook import Runner as Runner
-from hsmctl.change.rules.event import Event
+from hsmctl.change.rules.event import ENDED_EARLY, Event, OperationFinished
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import Operation, OperationFailed, OperationState, new_operation, operations
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Plan, Precondition
@@ -97,7 +97,15 @@ class Operations:
                 self._record(operation, "step-done", number=number, found=dict(results))
             operation = playbook.upgrade_steps(operation.with_done(first_results))
             checks = OperationChecks(operation, playbook, has_paused=has_paused, reasons={})
-            yield from self._new_run(operation, playbook, checks).events()
+            finished = yield from self._new_run(operation, playbook, checks).events()
+        yield from self._finish(plan, playbook, finished)
+
+    def _finish(self, plan: Plan, playbook: Playbook, finished: OperationFinished) -> Iterator[Event]:
+        """Yield the last event, or run the sequel of an operation that has ended early."""
+        if ENDED_EARLY in finished.results and (sequel := playbook.sequel(plan)):
+            yield from self.apply(self.with_preconditions(sequel, playbook), playbook)
+        else:
+            yield finished
 
     def review(self, operation: Operation, playbook: Playbook) -> Plan:
         """Return the plan of an open operation with the results that its checks have now.
@@ -163,7 +171,8 @@ class Operations:
             operation = replace(operation, overridden=(*operation.overridden, *overridden))
             operation = _with_reasons(operation, playbook, all_reasons)
             checks = OperationChecks(operation, playbook, has_paused=True, reasons=reasons or {})
-            yield from self._new_run(operation, playbook, checks).events()
+            finished = yield from self._new_run(operation, playbook, checks).events()
+        yield from self._finish(operation.plan, playbook, finished)
 
     def abandon(self, operation_id: str, reason: str, *, seen: Operation | None = None) -> Operation:
         """Close an open operation without undoing anything.

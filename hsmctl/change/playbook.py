@@ -88,6 +88,10 @@ class Playbook:
     """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
     stop_note: Callable[[Operation], str] = lambda _: ""
     """For an operation that a refusal ends, because its command goes on from any state: what it leaves behind."""
+    overtaken: Callable[[Plan], str] = lambda _: ""
+    """Says what has made the rest of a running plan pointless, if anything has. The operation then ends early."""
+    sequel: Callable[[Plan], Plan | None] = lambda _: None
+    """Plans what is left to do after an operation has ended early. It runs unasked, so the first plan must name it."""
     afterwards: Callable[[Plan], None] = lambda _: None
     """Called when an operation has finished, and raises nothing; `app/plans.py` sets it."""
     check_result: Callable[[Plan, StepResults], None] = lambda _, __: None

@@ -242,6 +242,9 @@ class OperationChecks:
         changes = [record for record in operation.left if record.step.effect is not Effect.WAIT]
         if not changes:
             return
+        if why := self._playbook.overtaken(self._plan):
+            yield Precondition(what="the rest is planned anew", holds=True, unknown=True, why=why)
+            return
         record = changes[0]
         is_next = record is operation.left[0]
         if not is_next:

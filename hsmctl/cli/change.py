@@ -403,6 +403,9 @@ class _ProgressReporter:
         """Print the line for one event of the operation, if it needs one."""
         match event:
             case OperationStarted(operation_id, plan):
+                if self.operation_id not in ("", operation_id):  # a sequel
+                    self.headings = None
+                    self._say(plan.title)
                 self.operation_id = operation_id
                 self._plan = plan
                 self._row_numbers = {row.step_numbers[0]: row.number for row in plan_rows(plan.steps)}

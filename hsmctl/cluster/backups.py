@@ -129,7 +129,8 @@ class Backups(Service):
         drills = self.drills()
         ages = []
         for cluster in clusters:
-            age = check_backup_age(cluster, self.plane.backups(cluster.cluster_id), now, max_age)
+            returned_at = self.use(ParkedClusters).returned_at(cluster)
+            age = check_backup_age(cluster, self.plane.backups(cluster.cluster_id), now, max_age, returned_at)
             age = with_parking(age, self.use(ParkedClusters).parking(cluster))
             ages.append(with_drills(age, drills))
         return tuple(ages)

@@ -22,6 +22,7 @@ from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
@@ -44,7 +45,6 @@ from hsmctl.cluster.rules.hsm_steps import (
     compare_counts_step,
     create_step,
     degraded_hsms,
-    find_hsm,
     hsm_deletions,
     remove_steps,
     unexpected_size,
@@ -57,6 +57,7 @@ from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 
@@ -101,7 +102,7 @@ class Hsms(Service):
 
         Raises Conflict if the cluster has no such HSM.
         """
-        hsms = list(dict.fromkeys(find_hsm(cluster, name) for name in names))
+        hsms = list(dict.fromkeys(self.use(Successors).find_hsm(cluster, name) for name in names))
         keep = Counter(hsm_counts(cluster))
         keep.subtract(hsm.zone for hsm in hsms)
         steps = self._removal_steps(cluster, hsms, keep, {}, waivers)
@@ -160,7 +161,7 @@ class Hsms(Service):
 
         Raises Conflict if the cluster has no such HSM, or too few HSMs would remain between deletion and creation.
         """
-        hsm = find_hsm(cluster, name)
+        hsm = self.use(Successors).find_hsm(cluster, name)
         check_may_create_hsm(cluster, hsm.zone)
         title = f"replace {hsm.hsm_id} of {cluster.cluster_id}"
         if keep_ip:
@@ -295,17 +296,19 @@ class Hsms(Service):
         leaving: Sequence[Hsm] = (),
         warnings: Sequence[str] = (),
         deletes_first: bool = False,
+        without_quota: str = "",
     ) -> Plan:
         """Build the plan from its steps, adding the quota check, the warnings and the cost.
 
         Args:
             deletes_first: Whether the deletion precedes the creation, so that no spare quota is needed.
+            without_quota: What the operator can do instead of requesting a higher quota.
         """
         preconditions: tuple[Precondition, ...] = ()
         total = len(existing_hsms(cluster)) + joining
         warnings = list(warnings)
         if not deletes_first:
-            quota_checks, quota_warnings = self.use(HsmQuota).check(joining)
+            quota_checks, quota_warnings = self.use(HsmQuota).check(joining, without_quota)
             preconditions += quota_checks
             warnings += quota_warnings
         if joining and total > DOCUMENTED_MAX_HSMS:
@@ -352,6 +355,8 @@ class Hsms(Service):
         """
         creation = HsmCreation.of(step.inputs)
         cluster = self.account.cluster(results["cluster_id"])
+        if creation.needed_for:
+            self.use(Successors).find_hsm(cluster, creation.needed_for)
         hsms = existing_hsms(cluster, creation.zone)
         if len(hsms) >= creation.wanted:
             yield f"{creation.zone} has {len(hsms)} HSMs already"
@@ -359,10 +364,24 @@ class Hsms(Service):
         try:
             hsm = yield from self._request_hsm(cluster.cluster_id, creation)
         except HsmctlError as error:
+            if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
+                return (yield from self._create(step, results))
             if not creation.address:
                 self.use(HsmZones).check_refusal(error, cluster, creation.zone)
             raise
         return {creation.name: hsm.hsm_id}
+
+    def _outlast_replacement(self, cluster: Cluster) -> Wait[bool]:
+        """Wait until AWS has finished replacing an HSM, during which it may refuse others; False if it is not."""
+
+        def read_successors() -> list[Hsm]:
+            present = self.account.cluster(cluster.cluster_id)
+            return self.use(Successors).own_roster(present).coming_successors(present)
+
+        if not read_successors():
+            return False
+        yield from self._poll_until(read_successors, lambda hsms: not hsms, lambda _: "AWS is replacing an HSM first")
+        return True
 
     def _request_hsm(self, cluster_id: str, creation: HsmCreation) -> Wait[Hsm]:
         """Call CreateHsm. If AWS refuses the address from before parking, ask again for any address."""
@@ -378,11 +397,14 @@ class Hsms(Service):
     def _find_creation(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the step's results if the zone has enough HSMs: CreateHsm worked although its answer was lost."""
         creation = HsmCreation.of(step.inputs)
-        hsms = self._hsms_in_zone(creation.zone, results)
+        cluster = self.account.cluster(results["cluster_id"])
+        hsms = existing_hsms(cluster, creation.zone)
         if len(hsms) < creation.wanted:
             return None
-        known_ids = results.get("known_hsms", "").split()
-        new_hsms = sorted((hsm for hsm in hsms if hsm.hsm_id not in known_ids), key=_is_past_creation)
+        known_ids = set(results.get("known_hsms", "").split())
+        roster = self.use(Successors).roster(cluster)
+        unknown_hsms = (hsm for hsm in hsms if known_ids.isdisjoint(roster.line_of(hsm.hsm_id)))
+        new_hsms = sorted(unknown_hsms, key=_is_past_creation)
         if new_hsms:
             return {creation.name: new_hsms[0].hsm_id}
         return {}
@@ -432,15 +454,39 @@ class Hsms(Service):
             )
 
     def _check_target_again(self, steps: Sequence[Step], operation: Operation) -> tuple[Precondition, ...]:
-        deletion = HsmDeletion.of(steps[0].inputs)
-        _check_target(deletion, self._hsms_in_zone(deletion.zone, operation.found), operation.found)
+        deletion, *later_deletions = (HsmDeletion.of(step.inputs) for step in steps)
+        self._check_target(deletion, operation.found, [later.hsm for later in later_deletions])
         return ()
+
+    def _check_target(
+        self, deletion: HsmDeletion, results: StepResults, later_ids: Sequence[str] = ()
+    ) -> tuple[Hsm, ...]:
+        """Return the zone's HSMs. Raise Conflict if it needs the confirmed HSM by now, or has another in its place."""
+        cluster = self.account.cluster(results["cluster_id"])
+        hsms = existing_hsms(cluster, deletion.zone)
+        exists = any(hsm.hsm_id == deletion.hsm for hsm in hsms)
+        has_surplus = len(hsms) > deletion.keep
+        if exists and not has_surplus:
+            raise Conflict(
+                f"{deletion.hsm} was not deleted",
+                f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
+                "abandon the operation, and choose again: " + Command("hsm list", cluster=cluster.cluster_id),
+            )
+        roster = self.use(Successors).own_roster(cluster)
+        successor = roster.successor_of(deletion.hsm, cluster, deletion.interface)
+        if has_surplus and (successor or not exists):
+            new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
+            options = {"--update-clients": has_client_host(self.connection.context_of(cluster))}
+            raise _other_hsm_error(deletion, [successor.hsm_id] if successor else new_ids, later_ids, options)
+        if has_surplus and (coming := roster.coming_successors(cluster)):
+            why = f"AWS has begun to replace another HSM with {coming[0].hsm_id}"
+            raise Conflict(f"{deletion.hsm} was not deleted", why, Command("hsm wait", cluster=cluster.cluster_id))
+        return hsms
 
     def _delete(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Delete the step's HSM, unless the zone would have fewer HSMs than planned."""
         deletion = HsmDeletion.of(step.inputs)
-        hsms = self._hsms_in_zone(deletion.zone, results)
-        _check_target(deletion, hsms, results)
+        hsms = self._check_target(deletion, results)
         if len(hsms) <= deletion.keep:
             yield f"{deletion.zone} has {len(hsms)} HSMs already"
             return {}
@@ -611,28 +657,16 @@ def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
     return f"{hsm_id} is DEGRADED and stays; if CloudHSM does not replace it: " + replacement
 
 
-def _check_target(deletion: HsmDeletion, hsms: Sequence[Hsm], results: StepResults) -> None:
-    """Raise Conflict if the zone, which has `hsms`, needs the confirmed HSM by now, or has another in its place."""
-    exists = any(hsm.hsm_id == deletion.hsm for hsm in hsms)
-    has_surplus = len(hsms) > deletion.keep
-    if exists and not has_surplus:
-        raise Conflict(
-            f"{deletion.hsm} was not deleted",
-            f"another HSM in {deletion.zone} no longer exists, so fewer would remain than planned",
-            "abandon the operation, and choose again: " + Command("hsm list", cluster=results["cluster_id"]),
-        )
-    if has_surplus and not exists:
-        new_ids = [hsm.hsm_id for hsm in hsms if hsm.hsm_id not in (*deletion.known, *results.values())]
-        raise _other_hsm_error(deletion, new_ids)
-
-
-def _other_hsm_error(deletion: HsmDeletion, new_ids: Sequence[str]) -> OperationFailed:
+def _other_hsm_error(
+    deletion: HsmDeletion, new_ids: Sequence[str], later_ids: Sequence[str], options: Mapping[str, bool]
+) -> OperationFailed:
     """Return the error for an HSM that is gone. A new one may be CloudHSM's replacement, or a colleague's."""
     hsm_id = new_ids[0] if len(new_ids) == 1 else Blank("ID")
     return OperationFailed(
         f"{deletion.hsm} no longer exists",
         f"{deletion.zone} now has {', '.join(new_ids) or 'other HSMs'}, whose deletion was not confirmed",
-        "if the cluster has an HSM too many: " + Command("hsm remove", hsm_id, cluster=SAME_CLUSTER),
+        "if the cluster has an HSM too many: "
+        + Command("hsm remove", hsm_id, *later_ids, cluster=SAME_CLUSTER, options=options),
     )
 
 

@@ -7,13 +7,14 @@ decides.
 from __future__ import annotations
 
 import logging
+from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.cluster.rules.parking import Parking, find_parking
+from hsmctl.cluster.rules.parking import Parking, find_parking, return_from_parking
 from hsmctl.connection import Service
 
 _logger = logging.getLogger(__name__)
@@ -26,6 +27,15 @@ def intended_size(context: Context) -> IntendedSize:
 
 class ParkedClusters(Service):
     """Reads the settings, the journal and the backups of clusters without HSMs."""
+
+    def returned_at(self, cluster: Cluster) -> datetime | None:
+        """Return when the cluster last came back from having no HSMs, by the journal and this machine's readings."""
+        times = [self.connection.rosters.of(cluster).empty_at]
+        try:
+            times.append(return_from_parking(cluster.cluster_id, self.connection.operations.current()))
+        except HsmctlError as error:
+            _logger.warning("cannot tell whether %s was parked: %s", cluster.cluster_id, error)
+        return max(filter(None, times), default=None)
 
     def parking(self, cluster: Cluster) -> Parking | None:
         """Return the backup and the risks of a parked cluster; None unless it is known to be parked.

@@ -21,7 +21,7 @@ that are open already, and such an adapter keeps the settings of the connection 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from hsmctl.host.library_check import LibraryCheck
     from hsmctl.state.io.history_file import History
     from hsmctl.state.io.initialization_files import InitializationStore
+    from hsmctl.state.io.roster_files import RosterFiles
     from hsmctl.state.io.s3_bucket import Bucket
     from hsmctl.state.local_state import LocalState
     from hsmctl.state.shared_state import SharedState
@@ -178,7 +179,7 @@ class Connection:
         _ = self.clients, self.consoles  # made now, so that both use the same connections to hosts
         clone = self._copy()
         vars(clone).pop("console", None)  # it asks the account
-        clone.account = Account(lambda: self.aws, self.context)
+        clone.account = Account(lambda: self.aws, self.context, self._add_to_rosters)
         clone.account.keep_answers()
         return clone
 
@@ -272,9 +273,19 @@ class Connection:
         from hsmctl.aws.account import Account
 
         if has_only_tokens(self.context):  # its changes need no AWS, so wrong AWS settings must not stop them
-            return Account(lambda: self.aws, self.context)
+            return Account(lambda: self.aws, self.context, self._add_to_rosters)
         aws = self.aws  # opened before threads ask
-        return Account(lambda: aws, self.context)
+        return Account(lambda: aws, self.context, self._add_to_rosters)
+
+    @cached_property
+    def rosters(self) -> RosterFiles:
+        """Return what this machine has seen of the clusters' HSMs. Every reading of `account` is added."""
+        from hsmctl.state.io.roster_files import RosterFiles
+
+        return RosterFiles(self.settings.state_folder / "rosters")
+
+    def _add_to_rosters(self, clusters: Sequence[Cluster]) -> None:
+        self.rosters.add(clusters, self.clock.now())
 
     @cached_property
     def key_stores(self) -> AwsKeyStores:

@@ -12,6 +12,7 @@ from functools import partial
 from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.access.reach_check import ReachCheck
 from hsmctl.change.operations import Playbook
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.takeover import takeover_warning_after
@@ -42,4 +43,11 @@ class AllClusterSteps(Service):
             wait, run=partial(self.use(Leftovers).wait_and_report, wait.run)
         )
         runners = {**cluster_playbook.runners, **own_runners}
-        return replace(cluster_playbook, runners=runners, risk=takeover_warning_after)
+        return replace(cluster_playbook, runners=runners, risk=takeover_warning_after, sequel=self._sequel)
+
+    def _sequel(self, plan: Plan) -> Plan | None:
+        """Plan the end of a repair that AWS has overtaken, with the same care for the clients."""
+        sequel = self.use(HsmRepairs).sequel(plan)
+        if sequel is None:
+            return None
+        return self.use(ClientUpdates).as_in(self.use(ReachCheck).add_reach_check(sequel, {}), plan)

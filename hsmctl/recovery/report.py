@@ -134,7 +134,8 @@ class RecoveryReports(Service):
         if parking and parking.risk:
             yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
         else:
-            yield proof.judge_backup_age(cluster, without_failed_backups(backups, past_drills), now)
+            returned_at = self.use(ParkedClusters).returned_at(cluster)
+            yield proof.judge_backup_age(cluster, without_failed_backups(backups, past_drills), now, returned_at)
         yield proof.judge_manifest_age(
             cluster_id, max(self.use(Manifests).stored_files(cluster_id), default=None), now, max_age
         )

@@ -202,6 +202,7 @@ class StatusChecks(Service):
                 cluster=cluster,
                 at=now,
                 size=size,
+                own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -310,6 +311,8 @@ class StatusChecks(Service):
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
         if not active_hsms or cluster.state is ClusterState.UNINITIALIZED:
             yield _FactQuery(cluster_id, "operations", self.connection.operations.current)
+        if cluster.state is ClusterState.UNINITIALIZED:
+            yield _FactQuery(cluster_id, "has_void_csr", lambda: self._has_void_csr(cluster))
         if active_hsms and cluster.state.in_service:
             levels = frozenset({EvidenceLevel.CONTROL})
             if options.host:
@@ -318,6 +321,11 @@ class StatusChecks(Service):
             yield _FactQuery(cluster_id, "sessions", lambda: metrics.samples(_SESSIONS, active_hsms))
         if options.reach and cluster.hsms and self._has_client_sources(cluster):
             yield _FactQuery(cluster_id, "reach", lambda: read_client_reach(self.connection, cluster))
+
+    def _has_void_csr(self, cluster: Cluster) -> bool:
+        fetched_sha256 = self.connection.initializations.load(cluster.cluster_id).csr_sha256
+        csr = cluster.certificates.csr
+        return bool(fetched_sha256) and not (csr and self.use(CertificateChecker).fingerprint(csr) == fetched_sha256)
 
     def _has_client_sources(self, cluster: Cluster) -> bool:
         return any(entry.source for entry in self.connection.context_of(cluster).clients)

@@ -10,6 +10,7 @@ The service also warns, in a plan, if somebody else has recently changed the sam
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -26,6 +27,7 @@ from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
 from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.log_search import FAILURES
+from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.status.rules.event_labels import with_labels
 from hsmctl.status.rules.timeline import (
@@ -43,6 +45,7 @@ from hsmctl.status.rules.timeline import (
     journal_events,
     log_note,
     log_remark,
+    replacement_events,
 )
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 
@@ -200,7 +203,11 @@ class Timelines(Service):
         return answers
 
     def _journal_events(self, scope: _Scope) -> _SourceEvents:
-        return _SourceEvents([*journal_events(self.journal.records(scope.since), scope.cluster_id)])
+        events = [*journal_events(self.journal.records(scope.since), scope.cluster_id)]
+        with suppress(HsmctlError):  # the query about the interfaces reports it
+            for cluster in self.account.describe_clusters([scope.cluster_id]):
+                events += replacement_events(self.use(Successors).roster(cluster), scope.until)
+        return _SourceEvents(events)
 
     def _cloudhsm_events(self, scope: _Scope) -> _SourceEvents:
         recorded = self.use(AwsCloudTrail).cloudhsm_changes(scope.since, scope.until)

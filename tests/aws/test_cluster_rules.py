@@ -47,7 +47,9 @@ def test_uninitialized_clusters_take_one_hsm_and_active_ones_more() -> None:
     check_may_create_hsm(cluster(ClusterState.ACTIVE, HSM), "us-east-1a")
 
 
-@pytest.mark.parametrize("state", [state for state in ClusterState if state not in ("active", "uninitialized")])
+@pytest.mark.parametrize(
+    "state", [state for state in ClusterState if state not in ("active", "degraded", "uninitialized")]
+)
 def test_other_states_take_no_hsm(state: ClusterState) -> None:
     with pytest.raises(Conflict, match=str(state)):
         check_may_create_hsm(cluster(state), "us-east-1a")

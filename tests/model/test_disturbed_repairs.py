@@ -71,15 +71,19 @@ def test_a_killed_repair_is_finished(fault, setting, go_on):
 
 
 @pytest.mark.parametrize(("fault", "setting"), INCIDENTS)
-def test_the_hsm_that_aws_puts_in_its_place_stays(fault, setting):
+def test_an_hsm_that_comes_in_its_place_on_another_interface_stays(fault, setting):
     def replace_hsm(scene):
+        scene.stranger = None
         if scene.faulty in scene.cluster.hsms:
             scene.cloud.replace_hsm(scene.cluster.cluster_id, scene.faulty)
+            scene.stranger = list(scene.cluster.hsms)[-1]
 
     for scene in at_each_record(fault, setting, replace_hsm):
         resume(scene)
         repeat(scene)
-        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        assert next(iter(scene.cluster.former_hsms)) == scene.faulty
+        assert len(scene.cluster.hsms) == 3
+        assert scene.stranger is None or scene.stranger in scene.cluster.hsms
         assert not changes.open_operations(scene)
 
 

@@ -2,7 +2,7 @@
 
 An operation yields `OperationStarted`, then `StepStarted`, any `StepProgress` and `StepDone` for each step, and last
 `OperationFinished`. A step that waits before it starts can yield progress earlier. A failure is no event: it is raised
-as an exception.
+as an exception. An operation with a sequel goes on with the events of that, in place of its own last one.
 """
 
 from __future__ import annotations

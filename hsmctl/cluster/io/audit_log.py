@@ -53,16 +53,24 @@ class AwsAuditLog(Service):
         if CloudWatch Logs did not answer.
         """
         oldest = (since - _STREAM_TIME_DELAY).timestamp() * 1000
+        streams = self._describe_streams(cluster_id)
+        return tuple(
+            stream["logStreamName"] for stream in streams if stream.get("lastEventTimestamp", oldest) >= oldest
+        )
+
+    def stream_starts(self, cluster_id: str) -> dict[str, datetime]:
+        """Return when each log stream began, also those of HSMs that have left; raises the errors of `streams`."""
+        return {
+            stream["logStreamName"]: datetime.fromtimestamp(milliseconds / 1000, UTC)
+            for stream in self._describe_streams(cluster_id)
+            if (milliseconds := stream.get("firstEventTimestamp") or stream.get("creationTime"))
+        }
+
+    def _describe_streams(self, cluster_id: str) -> list[Mapping[str, Any]]:
         with aws_errors("logs:DescribeLogStreams"):
             try:
-                return tuple(
-                    stream["logStreamName"]
-                    for page in pages(
-                        self.aws.client("logs").describe_log_streams, logGroupName=_log_group_name(cluster_id)
-                    )
-                    for stream in page["logStreams"]
-                    if stream.get("lastEventTimestamp", oldest) >= oldest
-                )
+                answers = pages(self.aws.client("logs").describe_log_streams, logGroupName=_log_group_name(cluster_id))
+                return [stream for page in answers for stream in page["logStreams"]]
             except self.aws.client("logs").exceptions.ResourceNotFoundException as error:
                 raise Conflict(
                     f"no log group {_log_group_name(cluster_id)}",

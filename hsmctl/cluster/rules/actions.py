@@ -25,6 +25,8 @@ class ClusterAction(StrEnum):
     HOLD_FOR_REPAIR = "hold-for-repair"
     WAIT_KEY_COPY = "wait-key-copy"
     """Give AWS time to copy a missing key."""
+    WAIT_SUCCESSOR = "wait-successor"
+    """Wait until the HSM with which AWS has replaced a faulty one works."""
     FINISH_REPAIR = "finish-repair"
     """Check the cluster, and release the repair's hold."""
     WAIT_BACKUP = "wait-backup"

@@ -154,8 +154,15 @@ def aws_delete_command(backup_id: str, region: str) -> str:
     return AwsCommand(f"cloudhsmv2 delete-backup --backup-id {backup_id}", region=region)
 
 
-def check_backup_age(cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta) -> BackupAge:
-    """Compare the age of a cluster's newest READY backup with `max_age`."""
+def check_backup_age(
+    cluster: Cluster, backups: Sequence[Backup], now: datetime, max_age: timedelta, returned_at: datetime | None = None
+) -> BackupAge:
+    """Compare the age of a cluster's newest READY backup with `max_age`.
+
+    Args:
+        returned_at: When the cluster last came back from having no HSMs. Until then no key could change and AWS could
+            take no backup, so the limit counts from there.
+    """
     newest = newest_ready(backups, cluster.cluster_id)
     age = None
     if newest and newest.created:
@@ -168,7 +175,7 @@ def check_backup_age(cluster: Cluster, backups: Sequence[Backup], now: datetime,
         freshness = Freshness.NOT_APPLICABLE
     elif age is None:
         freshness = Freshness.NONE
-    elif age <= max_age:
+    elif age <= max_age or (returned_at and now - returned_at <= max_age):
         freshness = Freshness.FRESH
     else:
         freshness = Freshness.OLD

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
+from hsmctl.aws.cluster import SERVING_STATES, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, NotFound, Partial
 from hsmctl.base.text_format import pluralize
@@ -53,6 +53,8 @@ class HsmCreation(Inputs):
     """The IP address that the HSM must get; None for any."""
     old_address: str | None = None
     """An address to ask for; unlike with `address`, any other will do if AWS refuses it."""
+    needed_for: str | None = None
+    """The faulty HSM that it is to replace, unless AWS does that first."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -69,6 +71,12 @@ class HsmDeletion(Inputs):
     """"yes" if no HSM remains, which later shows that this operation emptied the cluster; else None."""
     address: str | None = None
     """The HSM's IP address when the change was planned."""
+    interface: str | None = None
+
+    @property
+    def place(self) -> str | None:
+        """What AWS's replacement of the HSM would keep. Earlier releases stored only the address."""
+        return self.interface or self.address
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -191,7 +199,7 @@ def create_step(
         action=ClusterAction.CREATE_HSM,
         says=says,
         inputs=HsmCreation(zone=zone, wanted=wanted, name=name, address=address or None).stored(),
-        states=frozenset({cluster.state}),
+        states=SERVING_STATES if cluster.state in SERVING_STATES else frozenset({cluster.state}),
         permissions=_CREATE_PERMISSIONS,
         preconditions=preconditions,
     )
@@ -286,7 +294,8 @@ def remove_steps(
         last = None
         if to_nothing and hsm is hsms[-1]:
             last = "yes"
-        steps.append(_delete_step(replace(deletion, last=last, address=hsm.address or ""), preconditions))
+        placed = replace(deletion, last=last, address=hsm.address or "", interface=hsm.eni_id or None)
+        steps.append(_delete_step(placed, preconditions))
         steps.append(_wait_gone_step(deletion))
     return tuple(steps)
 

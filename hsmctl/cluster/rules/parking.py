@@ -110,7 +110,7 @@ def _is_parked_by_hsmctl(
     A backup that is newer than the deletion and its backup means that the cluster has had HSMs again, and that
     something else removed them.
     """
-    parking_operation, later_operations = _last_parking(cluster, operations)
+    parking_operation, later_operations = _last_parking(cluster.cluster_id, operations)
     later_operations = [later for later in later_operations if not _awaits_first_hsm(later, cluster, now)]
     if parking_operation is None or _creations(later_operations):
         return False
@@ -135,7 +135,7 @@ def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[
 
     Each is asked for once, so that an address that AWS cannot give does not stop every attempt.
     """
-    parking, later_operations = _last_parking(cluster, operations)
+    parking, later_operations = _last_parking(cluster.cluster_id, operations)
     if parking is None:
         return {}
     used_addresses = {hsm.address for hsm in cluster.hsms} | {
@@ -167,13 +167,19 @@ def address_advice(cluster: Cluster, client: ClientState) -> str:
 
 def was_left_parked(cluster: Cluster, operations: Sequence[Operation]) -> bool:
     """Return whether one of these operations parked the cluster, and no later one created an HSM."""
-    parking, later_operations = _last_parking(cluster, operations)
+    parking, later_operations = _last_parking(cluster.cluster_id, operations)
     return parking is not None and not _creations(later_operations)
 
 
-def _last_parking(cluster: Cluster, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
+def return_from_parking(cluster_id: str, operations: Sequence[Operation]) -> datetime | None:
+    """Return when hsmctl began to give the cluster HSMs again after it last parked it; None if it never did."""
+    _, later_operations = _last_parking(cluster_id, operations)
+    return next((later.started_at for later in later_operations if _creations([later])), None)
+
+
+def _last_parking(cluster_id: str, operations: Sequence[Operation]) -> tuple[Operation | None, Sequence[Operation]]:
     """Return the last operation that deleted the cluster's last HSM, and the operations on the cluster after it."""
-    on_cluster = [operation for operation in operations if operation.plan.cluster_id == cluster.cluster_id]
+    on_cluster = [operation for operation in operations if operation.plan.cluster_id == cluster_id]
     indexes = [index for index, operation in enumerate(on_cluster) if _is_parking(operation)]
     if not indexes:
         return None, ()

@@ -364,7 +364,9 @@ def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...
 def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
     """Return the HSMs that exist or are being created, of one zone if it is given."""
     deletion_states = (HsmState.DELETED, HsmState.DELETE_IN_PROGRESS)
-    return tuple(hsm for hsm in cluster.hsms if hsm.state not in deletion_states and zone in (None, hsm.zone))
+    hsms = (hsm for hsm in cluster.hsms if hsm.state not in deletion_states and zone in (None, hsm.zone))
+    doubles = cluster.doubles
+    return tuple(hsm for hsm in hsms if hsm not in doubles)
 
 
 def unreadable(base: Precondition, failed: Failed) -> Precondition:

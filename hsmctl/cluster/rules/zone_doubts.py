@@ -18,6 +18,8 @@ from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 
+CHANGES_REFUSED = "AWS refuses the change for now"
+"""Begins the error of a repair that no other zone can help. The journal stores it."""
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
 _REFUSAL_COUNTS_FOR = timedelta(days=1)
 """How long a refusal makes its zone doubtful; its cause may be temporary."""
@@ -79,7 +81,8 @@ def zone_doubts(
             zone = ordered.zone
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            error_closed_operation = bool(record.error) and record.error == operation.reason
+            blames_zone = bool(record.error) and not record.error.startswith(CHANGES_REFUSED)
+            error_closed_operation = blames_zone and record.error == operation.reason
             if record.state is StepState.DONE and ordered.name in record.found:
                 reasons.pop(zone, None)
             elif error_closed_operation and record.step.action == ClusterAction.CREATE_HSM:

@@ -70,9 +70,11 @@ def judge_customer_ca(located: Outcome[str]) -> RecoveryFinding:
     return RecoveryFinding("customer CA", OK, located.value)
 
 
-def judge_backup_age(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> RecoveryFinding:
+def judge_backup_age(
+    cluster: Cluster, backups: Sequence[Backup], now: datetime, returned_at: datetime | None = None
+) -> RecoveryFinding:
     """Check the age of the newest of these backups, as `backup check` does."""
-    backup_check = check_backup_age(cluster, backups, now, MOST_FRESH)
+    backup_check = check_backup_age(cluster, backups, now, MOST_FRESH, returned_at)
     fix = str(new_backup_fix(cluster.cluster_id))
     if backup_check.freshness is Freshness.NOT_APPLICABLE:
         fix = Command("backup list", cluster=cluster.cluster_id)

@@ -21,6 +21,10 @@ from hsmctl.cluster.rules.parking import Parking
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.left_over import left_over_hsms
+from hsmctl.sync.rules.advice.next_steps import left_over_step, with_resumption
+from hsmctl.sync.rules.advice.repair_checklist import checklist_of_steps
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 
 _UNKNOWN_STATE_ADVICE = Fix(says="this version of hsmctl does not know the state; see the CloudHSM console, or upgrade")
@@ -76,6 +80,8 @@ def with_continuation_advice(state_finding: Problem, facts: Facts) -> Problem:
     cluster = facts.cluster
     if not cluster.state.awaits_activation:
         return state_finding
+    if value_or(facts.has_void_csr, default=False):
+        return _void_csr_problem(state_finding, cluster)
     if operation_ids := value_or(facts.open_operations, ()):
         resume = Command("operation resume", operation_ids[0], cluster=None)
         return replace(state_finding, remedy=Remedy(fix=Fix(command=resume)))
@@ -85,6 +91,44 @@ def with_continuation_advice(state_finding: Problem, facts: Facts) -> Problem:
         says = "the cluster waits for its certificate from your offline CA"
         return replace(state_finding, says=says, remedy=Remedy(suggestion=Fix(command=command)))
     return state_finding
+
+
+def _void_csr_problem(state_finding: Problem, cluster: Cluster) -> Problem:
+    """Report that the CSR is no longer the one that was fetched; it belongs to the first HSM, and ends with it."""
+    fix = Fix(command=Command("cluster init csr", cluster=cluster.cluster_id, options={"--restart": True}))
+    if not cluster.certificates.csr:
+        fix = Fix(command=Command("hsm wait" if cluster.hsms else "hsm add", cluster=cluster.cluster_id))
+    return replace(
+        state_finding,
+        severity=StatusSeverity.WARNING,
+        brief="CSR changed",
+        says="the CSR has changed, so a certificate for the earlier one will be refused: "
+        "the first HSM was replaced, or the CSR was tampered with",
+        remedy=Remedy(fix=fix),
+    )
+
+
+def judge_left_over(facts: Facts) -> Iterator[Problem]:
+    """Report the HSMs that a repair has bought in vain, unless it is still running or the settings ask for so many."""
+    if len(existing_hsms(facts.cluster)) <= (facts.size.min_hsms or 0):
+        return
+    for left_over in left_over_hsms(facts.situation):
+        hsm_id = left_over.hsm.hsm_id
+        faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
+        if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
+            continue  # the repair of that one ends with the right size
+        steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
+        yield Problem(
+            topic=StatusTopic.HSM,
+            severity=StatusSeverity.PENDING if facts.planned else StatusSeverity.WARNING,
+            cause=Cause.LEFT_BEHIND,
+            brief="one HSM too many",
+            says=f"{hsm_id} is one HSM too many, and is billed: a repair bought it for {left_over.faulty_id}, "
+            f"whose place {left_over.successor.hsm_id} has taken",
+            about=f"surplus {hsm_id}",
+            hsms=(hsm_id,),
+            remedy=Remedy(fix=steps[0].fix, steps=steps, repair=checklist_of_steps(steps)),
+        )
 
 
 def _with_message(sentence: str, message: str) -> str:

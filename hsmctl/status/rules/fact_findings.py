@@ -120,7 +120,8 @@ def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Back
     No backup is expected of a cluster that has no HSMs, is not activated, or was just restored. That gives no finding,
     except a pending one for a restored cluster with active HSMs.
     """
-    backup_check = check_backup_age(facts.cluster, backups, facts.at, oldest_allowed)
+    returned_at = max(filter(None, (facts.actions.returned_at, facts.situation.roster.empty_at)), default=None)
+    backup_check = check_backup_age(facts.cluster, backups, facts.at, oldest_allowed, returned_at)
     created = backup_check.newest.created if backup_check.newest else None
     seconds = None
     if backup_check.age:
@@ -139,7 +140,9 @@ def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Back
         severity=StatusSeverity.CRITICAL,
         remedy=Remedy(fix=new_backup_fix(facts.cluster.cluster_id)),
     )
-    if backup_check.freshness is Freshness.FRESH:
+    if backup_check.freshness is Freshness.FRESH and (backup_check.age or timedelta()) > oldest_allowed:
+        yield replace(finding, says=f"{finding.says}; the cluster had no HSMs until recently")
+    elif backup_check.freshness is Freshness.FRESH:
         yield finding
     elif backup_check.freshness is Freshness.OLD:
         yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {duration(oldest_allowed)})")

@@ -31,6 +31,7 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import RECENT, Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.state.rules.roster import Roster
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.advice.situation import EarlierActions, Situation
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check
@@ -122,6 +123,10 @@ class Facts:
     """What the journal says hsmctl has already done to the cluster, such as adding an HSM or setting a hold."""
     unhealthy: Outcome[Samples] | None = None
     """CloudWatch's HsmUnhealthy values by HSM."""
+    own_roster: Roster = field(default_factory=Roster)
+    """What this machine has seen of the cluster's HSMs."""
+    has_void_csr: Outcome[bool] | None = None
+    """Whether the CSR that was fetched for the CA is no longer the cluster's."""
     new_hsms: frozenset[str] = frozenset()
     """The HSMs without metrics that are known to have just joined."""
     sessions: Outcome[Samples] | None = None
@@ -205,6 +210,7 @@ class Facts:
             hold=value_or(self.hold, None),
             observations=self.observations,
             actions=self.actions,
+            own_roster=self.own_roster,
             interrupted=[name for name in value_or(self.open_operations, ()) if name not in self.failed_checks],
             unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
             key_counts=series.get(KEY_METRIC, {}),

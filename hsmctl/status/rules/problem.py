@@ -122,7 +122,7 @@ class Cause(StrEnum):
     """An operator has blocked deletions in the cluster."""
     INTERRUPTED = "interrupted"
     LEFT_BEHIND = "left-behind"
-    """A restore test has left its temporary cluster or backups in AWS."""
+    """A restore test has left its temporary cluster or backups in AWS, or a repair an HSM."""
 
 
 class ProblemIdentity(NamedTuple):

@@ -1,7 +1,7 @@
 """Keeps `status` from raising an alarm about what a new HSM or cluster cannot have yet.
 
 A new HSM has no CloudWatch metrics for some minutes, a cluster that was just restored has no HSMs, and a new cluster's
-first backup takes a while. A running operation may also have planned that there are too few HSMs for now. All that is
+first backup takes a while. There may be too few HSMs while an operation runs, or AWS replaces one. All that is
 *pending*. Each allowance needs evidence, and expires, so an old HSM without metrics is still reported.
 
 Two causes can mean that CloudWatch has no values for an HSM yet:
@@ -26,7 +26,8 @@ from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import was_restored_within
-from hsmctl.cluster.rules.planned_change import FIRST_HSMS, PlannedChange
+from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.rules.planned_change import FIRST_HSMS, LONGEST_STEP, PlannedChange
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
@@ -77,6 +78,8 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
         elif facts.planned and _is_planned(problem, facts.planned, facts):
             says = f"{problem.brief} while {facts.planned.says}"
             yield _as_planned(problem, facts.planned, says)
+        elif problem.cause is Cause.TOO_FEW and _awaits_successor(problem, facts):
+            yield replace(problem, severity=StatusSeverity.PENDING, says=f"{problem.brief} while AWS replaces an HSM")
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
         elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
@@ -121,6 +124,21 @@ def _is_planned(problem: Problem, planned: PlannedChange, facts: Facts) -> bool:
     """Return whether a problem is a lack of HSMs or zones that the running operation explains."""
     is_about_size = problem.cause is Cause.TOO_FEW and problem.topic in (StatusTopic.HSM, StatusTopic.ZONES)
     return is_about_size and planned.explains_size(facts.cluster, facts.size)
+
+
+def _awaits_successor(problem: Problem, facts: Facts) -> bool:
+    """Return whether some HSM works, and only those are lacking that AWS has begun to replace within an hour."""
+    cluster = facts.cluster
+    if problem.topic not in (StatusTopic.HSM, StatusTopic.ZONES, StatusTopic.KMS) or not cluster.active_hsms:
+        return False
+    roster = facts.situation.roster
+    recent_ids = {seen.hsm_id for seen in roster.hsms if facts.at - seen.first_seen <= LONGEST_STEP}
+    coming = [
+        hsm for hsm in roster.coming_successors(cluster) if hsm.hsm_id in recent_ids and hsm not in cluster.doubles
+    ]
+    size = IntendedSize() if problem.topic is StatusTopic.KMS else facts.size
+    hsms = (*cluster.active_hsms, *(replace(hsm, state=HsmState.ACTIVE) for hsm in coming))
+    return bool(coming) and size.is_met_by(replace(cluster, hsms=hsms))
 
 
 def _awaits_first_backup(facts: Facts) -> bool:

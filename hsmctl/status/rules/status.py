@@ -33,6 +33,7 @@ from hsmctl.status.rules.client_findings import (
 from hsmctl.status.rules.cluster_findings import (
     judge_hsm_type,
     judge_hsms,
+    judge_left_over,
     judge_parking,
     judge_state,
     judge_zones,
@@ -183,6 +184,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
         yield with_continuation_advice(judge_state(cluster), facts)
         yield from judge_hsms(cluster, facts.size)
     yield from judge_zones(cluster, facts.size)
+    yield from judge_left_over(facts)
     yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(judge_health, cluster))
     for finding in _judge_source(
         facts.coverage, StatusTopic.KEYS, "keys", partial(judge_coverage, facts, stored_problems)

@@ -37,6 +37,7 @@ from hsmctl.cluster.rules.audit_log import (
 from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.session_keys import session_key_entries
+from hsmctl.state.rules.roster import Roster
 from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
 
 CLOUDTRAIL_DELAY = timedelta(minutes=15)
@@ -81,7 +82,7 @@ class EventSource(StrEnum):
     """CloudTrail events about interfaces and security groups."""
     AUDIT = "audit log"
     JOURNAL = "journal"
-    """What hsmctl did on this machine."""
+    """What hsmctl did on this machine, and the replacements by AWS that it has noticed."""
 
 
 class Importance(Scale):
@@ -415,6 +416,29 @@ def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Ite
                 yield _convert_record(record, says, cluster_id, operation.caller)
         elif record.get("cluster") == cluster_id:
             yield _convert_record(record, _cluster_text(record), cluster_id, "")
+
+
+def replacement_events(roster: Roster, until: datetime) -> Iterator[TimelineEvent]:
+    """Yield an event for each HSM that AWS has replaced. No source records that, so it is dated when it was seen.
+
+    One that was seen only after the period, as by the timeline's own reading, is dated at its end, `until`.
+    """
+    for old, new in roster.replacements():
+        if old.last_seen > until and new.first_seen > until:
+            continue
+        says = f"AWS replaced {old.hsm_id} with {new.hsm_id}"
+        if old.last_seen < new.first_seen:
+            says += f", between {instant(old.last_seen)} and {instant(new.first_seen)}"
+        yield TimelineEvent(
+            at=min(new.first_seen, until),
+            source=EventSource.JOURNAL,
+            what="hsm-replaced",
+            says=says,
+            who="CloudHSM",
+            on=(old.hsm_id, new.hsm_id),
+            grade=Grade.INFERRED,
+            reference=new.eni_id,
+        )
 
 
 def _cluster_text(record: Mapping[str, Any]) -> str:

@@ -69,7 +69,6 @@ from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.listing.second_listing import CopyWait, has_just_deleted_key
 from hsmctl.sync.rules.advice.next_steps import with_next_steps
 from hsmctl.sync.rules.advice.situation import Situation, earlier_actions
-from hsmctl.sync.rules.evidence.arrivals import arrival_notes
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -324,9 +323,15 @@ class EvidenceChecks(Service):
             report,
             observation=observation,
             certificate_notes=tuple(certificate_notes),
-            arrival_notes=arrival_notes(memory.observations, evidence.member_ids, now),
+            roster_notes=self._roster_notes(cluster, memory, observation),
             unresolved=tuple(problem.finding for problem in still_open),
         )
+
+    def _roster_notes(self, cluster: Cluster, memory: Memory, observation: Observation) -> tuple[Observation, ...]:
+        """Return the roster for the team, if the observation is stored in any case, so that it costs no request."""
+        if not (observation.verdict or observation.findings):
+            return ()
+        return (self.connection.rosters.of(cluster).with_notes(memory.observations).note(observation.at),)
 
     def with_deletions(
         self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
@@ -442,6 +447,7 @@ class EvidenceChecks(Service):
             cluster=cluster,
             now=self.clock.now(),
             observations=observations,
+            own_roster=self.connection.rosters.of(cluster),
             unhealthy=evidence.unhealthy,
             key_counts=evidence.series.get(KEY_METRIC, {}),
             has_stored_password=is_stored(self.connection.context_of(cluster).password),

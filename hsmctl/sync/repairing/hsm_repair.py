@@ -2,21 +2,28 @@
 
 The HSMs are created and deleted by the usual steps, and `RemovalCheck` guards the deletion. Each plan starts from what
 it finds, so a repair that has stopped, or was begun with single commands, is finished by repeating the command.
+
+AWS may replace the faulty HSM at any moment. The running operation then ends, and its sequel waits for AWS's HSM,
+deletes the one that the repair has bought like any other, and checks the cluster.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import partial
 
-from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, Partial
-from hsmctl.base.polling import Wait
+from hsmctl.base.errors import Conflict, HsmctlError, NotFound, Partial
+from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.operations import Playbook, Runner
+from hsmctl.change.playbook import Run
 from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.impact import HoldTerms, Impact
 from hsmctl.change.rules.inputs import Inputs
@@ -28,19 +35,24 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.hsm_steps import add_steps, check_may_add, find_hsm, remove_steps, wait_step
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, add_steps, check_may_add, find_hsm, remove_steps, wait_step
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys
 from hsmctl.cluster.rules.scale import hsm_counts
+from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
+from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
 from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
-from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, format_deadline
+from hsmctl.sync.rules.advice.left_over import LeftOver, left_over_hsms
+from hsmctl.sync.rules.advice.situation import Situation, repaired_hsm
+from hsmctl.sync.rules.evidence.arrivals import FIRST_METRICS
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, format_deadline
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
 from hsmctl.sync.rules.removing.last_copy import LastCopyInputs, support_advice
 from hsmctl.sync.rules.repairing.repair_guard import HsmFault, RepairGuard, RepairTerms
 
@@ -48,7 +60,9 @@ _POLLS_BETWEEN_CHECKS = 8
 """While it waits for AWS to copy a key, the keys are listed this much more rarely than AWS is usually polled."""
 _UNRESOLVED = "unresolved"
 """The result that has a problem with keys which outlasts the repair."""
+_LONGEST_REPLACEMENT = timedelta(hours=1)
 _CHECK_PERMISSIONS = ("cloudhsm:DescribeClusters", "cloudwatch:GetMetricData")
+BlockedZones = Callable[[Cluster], Mapping[str, int]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,15 +80,45 @@ class _CopyDeadline(Inputs):
     """Until when to wait while the HSM only probably lacks the key."""
 
 
+@dataclass(frozen=True, kw_only=True)
+class _Refusal(Inputs):
+    """What to advise if AWS refuses a step of a repair."""
+
+    faulty: str | None = None
+    """None in a step that belongs to no repair."""
+    has_failed: bool = False
+    other_zone: str | None = None
+    """The AZ in which the repair would buy its HSM next."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Ending(Inputs):
+    """An input of a repair's last step."""
+
+    may_delete_own: bool = False
+    """Whether the plan has said that the new HSM is deleted if AWS replaces the old one. Earlier releases did not."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class _AwaitedSuccessor(Inputs):
+    left_over: str | None = None
+    """The HSM that is deleted afterwards, so that the others must have every key."""
+
+
 class HsmRepairs(Service):
     """Replaces faulty HSMs."""
 
-    def plan(self, cluster: Cluster, name: str, waivers: Waivers, wait: timedelta | None) -> Plan:
+    def plan(
+        self, cluster: Cluster, name: str, waivers: Waivers, wait: timedelta | None, blocked_zones: BlockedZones
+    ) -> Plan:
         """Plan what is left of the repair of an HSM.
 
         Args:
             wait: How long AWS may still copy a missing key; None for the rest of its usual time.
+            blocked_zones: Counts for each AZ the clients that could not reach an HSM there.
         """
+        if ending := self._plan_if_replaced(cluster, name, waivers):
+            return ending
         hsm = find_hsm(cluster, name)
         if hsm.creation_failed or not has_keys(cluster):
             remove = Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id)
@@ -91,6 +135,7 @@ class HsmRepairs(Service):
         hold = self._own_hold(faulty)
         hold_terms = HoldTerms(own_hold=hold.identity if hold else None)
         steps = []
+        zone = None
         if hold and faulty.situation.hold is None:
             steps.append(_hold_step(hold))
         if faulty.replacements:
@@ -101,21 +146,47 @@ class HsmRepairs(Service):
             if waits and not is_faulty.holds and guard.evidence.sees_every_key:
                 is_faulty = is_faulty.postponed("nothing is bought")
                 last_copy = last_copy.postponed("nothing is bought")
-            steps += (*waits, *self._addition_steps(faulty, is_faulty, waivers))
+            zone, *other_zones = self._zones_to_try(faulty, blocked_zones(cluster))
+            steps += (*waits, *self._addition_steps(faulty, zone, next(iter(other_zones), None), is_faulty, waivers))
         if _is_urgent(faulty) or _being_created(faulty):
             last_copy = last_copy.postponed("the HSM is not deleted")
         if _is_urgent(faulty):
             hold_terms = replace(hold_terms, stops_only_step="yes")
-        steps += self._removal_steps(faulty, last_copy, hold_terms, waivers)
-        steps.append(_last_step(faulty.situation, hold_terms))
+        steps += self._removal_steps(faulty, zone, last_copy, hold_terms, waivers)
+        steps.append(_last_step(faulty.situation, hold_terms).with_inputs(_Ending(may_delete_own=_buys(faulty))))
         title = f"replace {hsm.hsm_id} of {cluster.cluster_id}"
         if faulty.has_failed or faulty.lacked_keys:
             title += f" because it {faulty.fault}"
         joining = 0 if faulty.replacements else 1
-        plan = self.use(Hsms).plan_of_steps(title, cluster, tuple(steps), joining=joining, leaving=[hsm])
+        without_quota = _wait_for_aws(hsm.hsm_id) if faulty.has_failed else ""
+        plan = self.use(Hsms).plan_of_steps(
+            title, cluster, tuple(steps), joining=joining, leaving=[hsm], without_quota=without_quota
+        )
         if joining:
             return replace(plan, cost="one more HSM until the deletion")
         return plan
+
+    def sequel(self, plan: Plan) -> Plan | None:
+        """Plan the end of a repair whose HSM AWS has replaced; None for any other plan.
+
+        Raises Partial if an HSM is left over whose deletion that plan has not named.
+        """
+        deletion = repaired_hsm(plan)
+        if deletion is None:
+            return None
+        situation = self._recall(self.account.cluster(plan.target))
+        successor = situation.roster.successor_of(deletion.hsm, situation.cluster, deletion.place)
+        if successor is None:
+            return None
+        last_inputs = plan.steps[-1].inputs
+        left_over = _left_over(situation, deletion.hsm)
+        if left_over and not (_Ending.of(last_inputs).may_delete_own and _is_purchase(left_over.hsm, situation)):
+            options = {"--update-clients": situation.has_client_hosts}
+            remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=plan.target, options=options)
+            what = f"AWS has replaced {deletion.hsm} with {successor.hsm_id}, so {left_over.hsm.hsm_id} is one too many"
+            raise Partial(what, "its deletion was not confirmed", remove)
+        hold_terms = HoldTerms(own_hold=HoldTerms.of(last_inputs).own_hold)
+        return self._plan_ending(situation, deletion.hsm, successor, hold_terms, {})
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Return the playbook of clusters with the steps and the check of a repair."""
@@ -125,8 +196,11 @@ class HsmRepairs(Service):
                 self._set_hold, lambda _, __: None, impact=Impact.NONE, needs_lock=False
             ),
             ClusterAction.WAIT_KEY_COPY: Runner(self._wait_for_copy, impact=Impact.NONE, needs_lock=False),
+            ClusterAction.WAIT_SUCCESSOR: Runner(self._wait_for_successor, impact=Impact.NONE),
             ClusterAction.FINISH_REPAIR: Runner(self._finish, impact=Impact.NONE),
         }
+        for action in (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM):
+            runners[action] = replace(runners[action], run=partial(self._run_or_advise, runners[action].run))
 
         def check_result(plan: Plan, results: StepResults) -> None:
             playbook.check_result(plan, results)
@@ -135,7 +209,133 @@ class HsmRepairs(Service):
                 raise Partial(what, results[_UNRESOLVED], Command("sync check", cluster=plan.cluster_id))
 
         readers = {**playbook.readers, SafetyCheck.FAULTY: self._check_before_purchase}
-        return replace(playbook, runners=runners, readers=readers, check_result=check_result, stop_note=_stop_note)
+        return replace(
+            playbook,
+            runners=runners,
+            readers=readers,
+            check_result=check_result,
+            stop_note=_stop_note,
+            overtaken=self._why_overtaken,
+        )
+
+    def _why_overtaken(self, plan: Plan) -> str:
+        if deletion := repaired_hsm(plan):
+            cluster = self.account.cluster(plan.target)
+            roster = self.use(Successors).own_roster(cluster)
+            if successor := roster.successor_of(deletion.hsm, cluster, deletion.place):
+                return f"AWS has replaced {deletion.hsm} with {successor.hsm_id}"
+        return ""
+
+    def _plan_if_replaced(self, cluster: Cluster, name: str, waivers: Waivers) -> Plan | None:
+        """Plan the end of the repair of an HSM that AWS is replacing, or that has left without hsmctl."""
+        with suppress(NotFound):
+            name = find_hsm(cluster, name).hsm_id
+            if not self.use(Successors).own_roster(cluster).successor_of(name, cluster):
+                return None
+        situation = self._recall(cluster)
+        left_over = _left_over(situation, name)
+        successor = left_over.successor if left_over else situation.roster.successor_of(name, cluster)
+        if not successor and (name in situation.actions.deleted_ids or not situation.roster.find(name)):
+            return None
+        hold = situation.hold if situation.actions.is_hold_for_keys else None
+        # A plan without a deletion is not confirmed, so it releases only the hold that this HSM's repair has set.
+        own_hold = hold.identity if hold and (left_over or hold.reason.startswith(name)) else None
+        return self._plan_ending(situation, name, successor, HoldTerms(own_hold=own_hold), waivers)
+
+    def _plan_ending(
+        self, situation: Situation, faulty_id: str, successor: Hsm | None, hold_terms: HoldTerms, waivers: Waivers
+    ) -> Plan:
+        """Plan to wait for AWS's HSM, to delete the one that the repair has bought, and to check the cluster."""
+        cluster = situation.cluster
+        event = f"{successor.hsm_id} has taken the place of {faulty_id}" if successor else f"{faulty_id} has left"
+        last_step = _last_step(situation, hold_terms)
+        wait = Step(
+            action=ClusterAction.WAIT_SUCCESSOR,
+            says=f"wait until AWS has finished with {successor.hsm_id if successor else faulty_id}",
+            effect=Effect.WAIT,
+            permissions=_CHECK_PERMISSIONS,
+        )
+        left_over = _left_over(situation, faulty_id)
+        if left_over is None:
+            return self.use(Hsms).plan_of_steps(f"check {cluster.cluster_id}: {event}", cluster, (wait, last_step))
+        own_id = left_over.hsm.hsm_id
+        wait = replace(wait, says=f"wait until {left_over.successor.hsm_id} works and has every key")
+        removal = self.use(Hsms).plan_remove(cluster, [own_id], waivers)
+        removal = self.use(RemovalCheck).add_last_copy_check(removal, waivers)
+        delete, wait_gone = removal.steps
+        keeps_one_hsm = len(existing_hsms(cluster)) == 2
+        checks = (check for check in delete.preconditions if not (keeps_one_hsm and check.key == SafetyCheck.SIZE))
+        delete = replace(delete, preconditions=tuple(check.postponed("the HSM is not deleted") for check in checks))
+        wait = wait.with_inputs(_AwaitedSuccessor(left_over=own_id))
+        steps = (wait, delete.with_inputs(hold_terms), wait_gone, last_step)
+        return replace(removal, title=f"{removal.title}: {event}", steps=steps)
+
+    def _recall(self, cluster: Cluster) -> Situation:
+        """Return what the journal and earlier checks say, without reading the HSMs."""
+        checks = self.use(EvidenceChecks)
+        no_evidence = ClusterEvidence(cluster_id=cluster.cluster_id, active=())
+        return checks.situation(cluster, no_evidence, checks.recall(cluster).observations)
+
+    def _zones_to_try(self, faulty: FaultyHsm, blocked_zones: Mapping[str, int]) -> list[str]:
+        """Return the faulty HSM's AZ and then others that all clients reach, without those that have just refused."""
+        cluster = faulty.situation.cluster
+        own_zone = faulty.hsm.zone
+        counts = hsm_counts(cluster)
+        others = sorted(
+            (zone for zone in counts if zone != own_zone and not blocked_zones.get(zone)), key=counts.__getitem__
+        )
+        doubted = zone_doubts(cluster, (), self.connection.operations.current(), self.clock.now()).reasons
+        return [zone for zone in (own_zone, *others) if zone not in doubted] or [own_zone]
+
+    def _run_or_advise(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Run a creation or deletion. If AWS refuses that of a repair, say which way is left."""
+        refusal = _Refusal.of(step.inputs)
+        try:
+            return (yield from run(step, results))
+        except HsmctlError as error:
+            cause = error.__cause__ if isinstance(error.__cause__, HsmctlError) else error
+            if refusal.faulty is None or not (isinstance(cause, CloudHsmRefusal) or is_refused_as_sent(cause)):
+                raise
+            cluster = self.account.cluster(results["cluster_id"])
+            if refusal.other_zone and is_refused_as_sent(cause) and cluster.state is not ClusterState.DEGRADED:
+                what = f"AWS refuses a new HSM in {HsmCreation.of(step.inputs).zone}"
+                again = self._recall(cluster).repair_command(refusal.faulty)
+                raise Conflict(what, cause.why, f"to buy it in {refusal.other_zone} instead: " + again) from error
+            wait = (
+                _wait_for_aws(refusal.faulty) if refusal.has_failed else "wait until it accepts it, or ask AWS Support"
+            )
+            status = Command("status", cluster=cluster.cluster_id)
+            raise Conflict(CHANGES_REFUSED, cause.why, f"{wait}; to see what is due: " + status) from error
+
+    def _wait_for_successor(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        """Wait until no HSM is joining or leaving. Before a deletion, the HSMs that stay must also have every key."""
+        cluster_id = results["cluster_id"]
+        yield from poll_until(
+            lambda: [hsm for hsm in self.account.cluster(cluster_id).hsms if not hsm.state.settled],
+            lambda hsms: not hsms,
+            lambda hsms: ", ".join(f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in hsms),
+            clock=self.clock,
+            every=self.connection.poll_interval,
+            limit=_LONGEST_REPLACEMENT,
+        )
+        left_over_id = _AwaitedSuccessor.of(step.inputs).left_over
+        if left_over_id is None:
+            return {}
+        deadline = self.clock.now() + FIRST_METRICS
+        while not (counts := self.use(SafetyChecks).counts(self.account.cluster(cluster_id))).holds:
+            if self.clock.now() >= deadline:
+                break
+            yield counts.why
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
+        situation, _ = self._check_cluster(cluster_id)
+        status = Command("status", cluster=cluster_id)
+        for hsm in situation.failed_hsms:
+            if hsm.hsm_id != left_over_id:
+                raise Conflict(f"{left_over_id} is still needed", f"{hsm.hsm_id} has failed", status)
+        for problem in situation.key_problems:
+            if not problem.vanished_in and hsms_that_missed_keys([problem]) != {left_over_id}:
+                raise Conflict(f"{left_over_id} may still be needed", problem.finding.says, status)
+        return {}
 
     def _examine(self, cluster: Cluster, hsm: Hsm) -> RepairGuard:
         """Search for last copies. No listing delays the addition for a failed HSM: applications may be down."""
@@ -178,11 +378,14 @@ class HsmRepairs(Service):
             permissions=_CHECK_PERMISSIONS,
         )
 
-    def _addition_steps(self, faulty: FaultyHsm, is_faulty: Precondition, waivers: Waivers) -> tuple[Step, ...]:
+    def _addition_steps(
+        self, faulty: FaultyHsm, zone: str, other_zone: str | None, is_faulty: Precondition, waivers: Waivers
+    ) -> tuple[Step, ...]:
         cluster = faulty.situation.cluster
-        zone = faulty.hsm.zone
         if faulty.was_bought_in_vain:
             reason = f"replacing {faulty.hsm.hsm_id}" if faulty.has_failed else ""
+            if any(hsm.creation_failed for hsm in existing_hsms(cluster, zone)):
+                zone = other_zone or zone
             add = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": zone, "--allow-degraded": reason})
             fix = support_advice(cluster.cluster_id) + "; or add one yourself, and repeat the repair: " + add
             raise Conflict("a repair buys only one HSM", "one was ordered for this fault already", fix)
@@ -190,14 +393,18 @@ class HsmRepairs(Service):
         checks = [is_faulty]
         if not faulty.has_failed:
             checks += self.use(SafetyChecks).before_all(cluster, SafetyCheck.HEALTHY, waivers=waivers)
-        return add_steps(cluster, [zone], tuple(checks))
+        create, wait = add_steps(cluster, [zone], tuple(checks))
+        create = create.with_inputs(replace(HsmCreation.of(create.inputs), needed_for=faulty.hsm.hsm_id))
+        return create.with_inputs(
+            _Refusal(faulty=faulty.hsm.hsm_id, has_failed=faulty.has_failed, other_zone=other_zone)
+        ), wait
 
     def _removal_steps(
-        self, faulty: FaultyHsm, last_copy: Precondition, hold_terms: HoldTerms, waivers: Waivers
+        self, faulty: FaultyHsm, new_zone: str | None, last_copy: Precondition, hold_terms: HoldTerms, waivers: Waivers
     ) -> tuple[Step, Step]:
         cluster = faulty.situation.cluster
         hsm = faulty.hsm
-        bought = Counter[str]() if faulty.replacements else Counter([hsm.zone])
+        bought = Counter([new_zone] if new_zone else [])
         keep = Counter(hsm_counts(cluster)) + bought
         keep[hsm.zone] -= 1
         joining = bought + Counter(other.zone for other in _being_created(faulty))
@@ -208,9 +415,14 @@ class HsmRepairs(Service):
         settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
         if _being_created(faulty):
             settled = settled.postponed("the HSM is not deleted")
+        if faulty.has_failed and new_zone not in (None, hsm.zone):  # applications need the new HSM in any case
+            checks = [check.postponed("the HSM is not deleted") for check in checks]
         last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
         says = f"check that the other HSMs have every key, then delete {hsm.hsm_id}"
+        if _buys(faulty):
+            says += "; if AWS replaces it first, delete the new HSM"
+        delete = delete.with_inputs(_Refusal(faulty=hsm.hsm_id, has_failed=faulty.has_failed))
         return replace(delete, says=says, inputs={**delete.inputs, **hold_terms.stored()}), wait_gone
 
     def _check_before_purchase(self, planned: Precondition, results: StepResults) -> Precondition:
@@ -220,7 +432,9 @@ class HsmRepairs(Service):
         terms = RepairTerms.of(planned.inputs)
         hsms = existing_hsms(cluster)
         hsm = next((hsm for hsm in hsms if hsm.hsm_id in inputs.leaving), None)
-        if hsm is None or any(other.hsm_id not in terms.original and other.zone != hsm.zone for other in hsms):
+        roster = self.use(Successors).own_roster(cluster)
+        new_zones = {other.zone for other in hsms if {*terms.original}.isdisjoint(roster.line_of(other.hsm_id))}
+        if hsm is None or new_zones - {hsm.zone}:
             why = "AWS or somebody else has added or removed one"
             raise Conflict("the HSMs have changed", why, Command("status", cluster=cluster.cluster_id))
         if terms.fault is HsmFault.FAILED:
@@ -298,6 +512,24 @@ def _key_trouble(situation: Situation, report: CoverageReport) -> str:
     sentences = [problem.finding.says for problem in situation.key_problems]
     sentences += (gap.sentence for gap in report.findings if gap.name == KEY_METRIC and gap.cause == LASTING_GAP)
     return next(iter(sentences), "")
+
+
+def _left_over(situation: Situation, faulty_id: str) -> LeftOver | None:
+    return next((each for each in left_over_hsms(situation) if each.faulty_id == faulty_id), None)
+
+
+def _is_purchase(hsm: Hsm, situation: Situation) -> bool:
+    """Return whether a repair has ordered this very HSM."""
+    return any(purchase.replaces and purchase.hsm_id == hsm.hsm_id for purchase in situation.actions.purchases)
+
+
+def _buys(faulty: FaultyHsm) -> bool:
+    """Return whether the repair buys an HSM, or has bought the replacement in an earlier run."""
+    return not faulty.replacements or any(_is_purchase(hsm, faulty.situation) for hsm in faulty.replacements)
+
+
+def _wait_for_aws(failed_id: str) -> str:
+    return f"wait until AWS has replaced {failed_id} itself, at the same address"
 
 
 def _being_created(faulty: FaultyHsm) -> list[Hsm]:

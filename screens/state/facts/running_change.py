@@ -125,6 +125,8 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
     """Apply an event. A repeated message is kept once."""
     match event:
         case OperationStarted(operation_id, plan):
+            if run.operation_id not in ("", operation_id):  # a sequel
+                run = replace(run, number=0, done=0, took={})
             return replace(run, operation_id=operation_id, plan=plan, step_began=now)
         case StepStarted(number, step):
             return _with_message(replace(run, number=number, step_began=now), step.says, now)

@@ -87,6 +87,12 @@ class CloudWatch:
         self._check_logs()
         return tuple(self._hsms(cluster_id))
 
+    def stream_starts(self, cluster_id):
+        self._check_logs()
+        now = self._clock.monotonic()
+        starts = {hsm_id: hsm.counts[0][0] for hsm_id, hsm in self._hsms(cluster_id).items()}
+        return {hsm_id: moment(start) for hsm_id, start in starts.items() if start <= now - self._is_late * _LOG_DELAY}
+
     def entries(self, cluster_id, hsm_id, since, until, **_):
         self._check_logs()
         hsm = self._hsms(cluster_id).get(hsm_id)

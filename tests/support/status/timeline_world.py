@@ -68,6 +68,9 @@ class FakeAuditLog:
             raise self.errors[""]
         return tuple(self.logs)
 
+    def stream_starts(self, cluster_id: str) -> dict[str, datetime]:
+        return {hsm_id: self.logs[hsm_id][0].at for hsm_id in self.streams(cluster_id, WHEN) if self.logs[hsm_id]}
+
     def entries(self, cluster_id: str, hsm_id: str, since: datetime, until: datetime, **_: object) -> AuditLogEntries:
         if hsm_id in self.errors:
             raise self.errors[hsm_id]

@@ -178,6 +178,9 @@ class BusyDay:
             hsm_id: [sample for arrives, sample in self.published[hsm_id][-60:] if arrives <= now] for hsm_id in hsms
         }
 
+    def stream_starts(self, cluster_id) -> dict:
+        return {}
+
     def streams(self, cluster_id, since) -> tuple[str, ...]:
         return HSMS
 

@@ -36,7 +36,7 @@ from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
 
 MINUTE = timedelta(minutes=1)
 GOOD, FAULTY, _ = three_hsms().hsms
-NEW = replace(FAULTY, hsm_id="hsm-nnnnnnnnnnn")
+NEW = replace(FAULTY, hsm_id="hsm-nnnnnnnnnnn", eni_id="eni-nnnnnn")
 FAILED = replace(FAULTY, state=HsmState.DEGRADED)
 BOUGHT = Purchase(
     hsm_id=NEW.hsm_id, began=NOW - 30 * MINUTE, ended=NOW - 20 * MINUTE, beside=(FAULTY.hsm_id,), despite_failure=True

@@ -13,6 +13,7 @@ from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.state.rules.observation import NEVER, RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.advice.left_over import left_over_hsms
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -58,32 +59,30 @@ class FaultyHsm:
     @cached_property
     def replacements(self) -> list[Hsm]:
         """The HSMs that hsmctl, AWS or somebody else has added for this fault, and that work or are being created."""
-        situation = self.situation
-        # The cluster may have come to need the HSM of a repair that was given up long ago.
-        purchases = situation.actions.purchases if self._is_spare else self._recent_purchases
-        purposes = {purchase.hsm_id: purchase.replaces for purchase in purchases}
-        replacements = []
-        for other in self._hsms:
-            if other.hsm_id == self.hsm.hsm_id or other in situation.failed_hsms:
-                continue
-            if purposes.get(other.hsm_id):
-                is_replacement = purposes[other.hsm_id] == self.hsm.hsm_id
-            elif other.zone != self.hsm.zone and other.zone in self._faulty_zones:
-                is_replacement = False
-            else:
-                is_replacement = self._has_joined_for_keys(other) or self._has_joined_for_failure(other)
-            if is_replacement:
-                replacements.append(other)
-        return replacements
+        return [
+            other
+            for other in self.situation.cluster.hsms
+            if other in (*self._hsms, *self.situation.cluster.doubles)
+            and other not in (self.hsm, *self.situation.failed_hsms)
+            and self._replaces_it(other)
+        ]
+
+    @cached_property
+    def orders(self) -> list[Purchase]:
+        """The last day's purchases for this fault, even if they came to nothing, and that of this HSM for another."""
+        hsm_id = self.hsm.hsm_id
+        return [
+            purchase
+            for purchase in self._recent_purchases
+            if (purchase.replaces or purchase.despite_failure)
+            and hsm_id in (purchase.hsm_id, *([purchase.replaces] if purchase.replaces else purchase.beside))
+        ]
 
     @property
     def was_bought_in_vain(self) -> bool:
-        """Whether an HSM was just bought for this fault and does not serve, or this HSM is such a one."""
+        """Whether a repair has just bought an HSM for this fault that does not serve, or this HSM is such a one."""
         present_ids = {hsm.hsm_id for hsm in self._hsms}
-        return not self.replacements and any(
-            purchase.replaces in present_ids and self.hsm.hsm_id in (purchase.replaces, purchase.hsm_id)
-            for purchase in self._recent_purchases
-        )
+        return not self.replacements and any(order.replaces in present_ids for order in self.orders)
 
     @property
     def may_pass_hold(self) -> bool:
@@ -116,12 +115,35 @@ class FaultyHsm:
         older = [hsm for hsm in lacking if not self._has_joined_for_keys(hsm)]
         return {hsm.zone for hsm in (*situation.failed_hsms, *older)}
 
+    def _replaces_it(self, other: Hsm) -> bool:
+        """Return whether the other HSM is there for this fault. AWS's successor of an HSM has that one's purpose."""
+        situation = self.situation
+        line = situation.roster.line_of(other.hsm_id)
+        if self.hsm.hsm_id in line or (self.hsm, other) in self._left_over_pairs:
+            return True
+        purchases = filter(self._still_counts, situation.actions.purchases)
+        if purposes := [purchase.replaces for purchase in purchases if purchase.replaces and purchase.hsm_id in line]:
+            return purposes[0] in situation.roster.line_of(self.hsm.hsm_id)
+        if other.zone != self.hsm.zone and other.zone in self._faulty_zones:
+            return False
+        if len(line) > 1:
+            return self._has_joined_for_keys(other) or any(order.hsm_id in line for order in self.orders)
+        return self._has_joined_for_keys(other) or self._has_joined_for_failure(other)
+
+    def _still_counts(self, purchase: Purchase) -> bool:
+        """Return False if the cluster may have come to need the HSM of a repair that was given up long ago."""
+        is_extra = 0 < len(purchase.original) < len(self._hsms)
+        return is_extra or self._is_spare or purchase in self._recent_purchases
+
+    @cached_property
+    def _left_over_pairs(self) -> list[tuple[Hsm, Hsm]]:
+        return [(left_over.hsm, left_over.successor) for left_over in left_over_hsms(self.situation)]
+
     def _has_joined_for_keys(self, other: Hsm) -> bool:
         """Return whether it has enlarged the cluster since a key was found missing."""
         size = sum(not hsm.creation_failed for hsm in self._hsms)
-        return any(
-            0 < len(finding.first_hsms) < size and other.hsm_id not in finding.first_hsms for finding in self._findings
-        )
+        line = set(self.situation.roster.line_of(other.hsm_id))
+        return any(0 < len(each.first_hsms) < size and line.isdisjoint(each.first_hsms) for each in self._findings)
 
     def _has_joined_for_failure(self, other: Hsm) -> bool:
         """Return whether it came after the failure. AWS tells no HSM's age, so the first key count stands for it."""

@@ -29,15 +29,17 @@ from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
-from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
 from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.left_over import LeftOver
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
+    GONE,
     KEY_METRIC,
     LASTING_GAP,
     AlternativeStep,
@@ -66,6 +68,9 @@ _LONGEST_CREATION = timedelta(hours=1)
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
 _KEEP_LOCKED_TITLE = "Keep the user locked"
 _AWS_COPIES_KEYS = "AWS copies keys in the background."
+_REFUSAL_LASTS = timedelta(hours=1)
+"""For how long a repair that AWS has refused is not advised again."""
+_AWS_IGNORES_HOLDS = "No hold stops AWS from replacing that HSM, so this is urgent."
 _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
 
 
@@ -136,6 +141,7 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     if (
         finding.kind is EvidenceKind.KEY
         and is_wrong
+        and finding.cause != GONE
         and all(step.action is not StepAction.REPAIR for step in finding_steps)
     ):
         if finding.cause in (MISSING, LOST):
@@ -232,7 +238,8 @@ class _MissingKeyAdvice:
         self._added_ids = situation.added_for_repair(self._faulty_ids)
         self._purchases = list(filter(self._was_bought_for_problem, situation.actions.purchases))
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
-        self._original_ids = {*finding.first_hsms} or present_ids - {purchase.hsm_id for purchase in self._purchases}
+        first_ids = {*situation.with_successors(finding.first_hsms)}
+        self._original_ids = first_ids or present_ids - {purchase.hsm_id for purchase in self._purchases}
         self._original_ids -= self._added_ids
         self._joined_ids = present_ids - self._original_ids
         self._unlisted = situation.unlisted_counts(self._faulty_ids)
@@ -460,7 +467,7 @@ class _MissingKeyAdvice:
         if situation.reading_failure:
             return f"Neither the counts nor a reading of each HSM can show the key ({situation.reading_failure})."
         if situation.was_read_since(self._since, self._key_problems):
-            return "The HSM that lacks the key may hold the last copy of another key or user."
+            return f"The HSM that lacks the key may hold the last copy of another key or user. {_AWS_IGNORES_HOLDS}"
         return ""
 
 
@@ -564,19 +571,16 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
             )
         command = Command("hsm remove", hsm.hsm_id, cluster=situation.cluster.cluster_id)
         return _mark_due(NextStep(StepAction.REPLACE, f"Remove {hsm.hsm_id}", "It holds no keys.", command))
-    add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
+    faulty = FaultyHsm(hsm, situation)
     remaining_hsms = situation.remaining_hsms(leaving_ids)
-    remaining_ids = {other.hsm_id for other in remaining_hsms}
-    bought_ids = replacement_ids(hsm, situation)
     has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
-    repair_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.replaces == hsm.hsm_id}
-    is_replaced = has_enough_hsms and bool((bought_ids | repair_ids) & remaining_ids)
-    add = replace(add, done=is_replaced or situation.has_spare(leaving_ids))
-    if bought_ids & remaining_ids and not add.done:
-        for other in situation.failed_hsms:
-            if not replacement_ids(other, situation):
-                return failed_hsm_steps(other, situation)
-    if bought_ids and not add.done:
+    add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
+    add = replace(add, done=(has_enough_hsms and bool(faulty.replacements)) or situation.has_spare(leaving_ids))
+    if faulty.replacements and not add.done:
+        for other in (FaultyHsm(failed, situation) for failed in situation.failed_hsms):
+            if not (other.replacements or other.orders):
+                return failed_hsm_steps(other.hsm, situation)
+    if faulty.orders and not add.done:
         return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
@@ -585,22 +589,42 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     last_counts = noted_counts(situation.observations, hsm.hsm_id, noted_since)
     if keys_at_risk or last_counts.is_at_risk or situation.counts_most_keys(leaving_ids):
         kind = "user" if last_counts.extra_users else "key"
-        why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it."
-        return _mark_due(add, check, _support_step(situation, why))
+        why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
+        support = _support_step(situation, why)
+        return *_mark_due(add, check, support)[:2], replace(support, due=True)
     if situation.unlisted_owners and last_counts.needs_listing:
         return _mark_due(add, check, _listing_step(situation, leaving_ids))
     if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
         do_counts_agree = situation.unlisted_counts(leaving_ids).agree
         if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
             return _mark_due(add, check, _listing_step(situation, leaving_ids))
-    faulty = FaultyHsm(hsm, situation)
-    repair, release, last_check = _repair_steps(faulty, "")
+    repair, release, last_check = _repair_steps(faulty, waiting_advice(hsm, situation))
+    if situation.actions.refused_at and situation.now - situation.actions.refused_at <= _REFUSAL_LASTS:
+        status = Command("status", cluster=situation.cluster.cluster_id)
+        title = f"Wait until AWS has replaced {hsm.hsm_id}"
+        return _mark_due(NextStep(StepAction.WAIT, title, "It has just refused a repair.", status), repair, last_check)
     if not faulty.replacements:
         return _mark_due(repair, *([release] if situation.hold else []), last_check)
     first_steps = [] if situation.has_client_hosts and situation.has_stored_password else [check]
     if situation.hold and not faulty.may_pass_hold:
         first_steps.append(release)
     return _mark_due(*first_steps, repair, *([release] if faulty.may_pass_hold else []), last_check)
+
+
+def waiting_advice(failed: Hsm, situation: Situation) -> str:
+    """Say whether it is enough to wait until AWS has replaced a failed HSM. By default, clients need two HSMs."""
+    working_count = len(situation.remaining_hsms((failed.hsm_id,)))
+    if working_count >= REDUNDANT_MINIMUM:
+        return f"Waiting is enough, too: {working_count} HSMs still work, and AWS's replacement keeps the address."
+    how_many = "only 1 HSM still works" if working_count else "no HSM works"
+    return f"AWS's replacement keeps the address, but waiting may not be enough: {how_many}."
+
+
+def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
+    """Return the step that deletes a repair's needless HSM. Unlike a removal, it waits and passes the hold."""
+    command = situation.repair_command(left_over.faulty_id)
+    says = f"That deletes {left_over.hsm.hsm_id} once {left_over.successor.hsm_id} has every key."
+    return NextStep(StepAction.REPLACE, "Finish the repair", says, command, due=True)
 
 
 def _has_other_hold(situation: Situation) -> bool:
@@ -634,22 +658,6 @@ def _with_key_store_override(remove: NextStep, counts: UnlistedCounts) -> NextSt
     override = {LAST_COPY_WAIVER: Blank("REASON")}
     command = change_commands(remove.command, lambda old: old.with_changes(options=override))
     return replace(remove, says=says, command=command)
-
-
-def replacement_ids(failed: Hsm, situation: Situation) -> set[str]:
-    """Return the ids of the HSMs that were ordered to replace this failed HSM."""
-    return {purchase.hsm_id for purchase in situation.actions.purchases if _replaces(purchase, failed, situation)}
-
-
-def _replaces(purchase: Purchase, failed: Hsm, situation: Situation) -> bool:
-    """Return whether a purchase of the last day was made during a failure, in the AZ of this failed HSM.
-
-    The failed HSM's own purchase counts too, so that a replacement which fails at once is not replaced again.
-    """
-    is_recent = situation.now - purchase.began <= RECENT
-    if purchase.replaces:
-        return is_recent and failed.hsm_id in (purchase.hsm_id, purchase.replaces)
-    return purchase.despite_failure and is_recent and failed.hsm_id in (purchase.hsm_id, *purchase.beside)
 
 
 def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
@@ -739,7 +747,7 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     elif counts.doubt and situation.lists_all_but_kms:
         risk += f": {counts.doubt}"
     if not situation.password_command:
-        return _support_step(situation, f"{risk}.")
+        return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
     return NextStep(
         StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
     )

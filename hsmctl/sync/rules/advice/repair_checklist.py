@@ -23,7 +23,7 @@ from hsmctl.base.text_format import age, short_label
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
-from hsmctl.sync.rules.advice.next_steps import addition_title, replacement_ids
+from hsmctl.sync.rules.advice.next_steps import addition_title
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -196,14 +196,15 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
     Its rows are: add an HSM (0), check the keys (1), and remove the HSM (2).
     """
     repair = checklist_of_steps(steps)
-    bought_ids = replacement_ids(hsm, situation)
+    faulty = FaultyHsm(hsm, situation)
+    bought_ids = {other.hsm_id for other in faulty.replacements} | {order.hsm_id for order in faulty.orders}
     is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
     if repair is None or hsm.creation_failed or not (hsm in situation.failed_hsms or is_leaving):
         return repair
     is_added = any(other.hsm_id in bought_ids for other in situation.remaining_hsms((hsm.hsm_id,)))
     is_checked = situation.were_checked(situation.remaining_hsms((hsm.hsm_id,)))
     verb = _row_verb(repair.due, steps)
-    will_add = verb in ("hsm add", "hsm wait") or (verb == "hsm replace" and not FaultyHsm(hsm, situation).replacements)
+    will_add = verb in ("hsm add", "hsm wait") or (verb == "hsm replace" and not faulty.replacements)
     is_waiting_for_hsm = will_add and not (is_leaving or is_added)
     if is_waiting_for_hsm or (bought_ids and not is_added):
         current = 0

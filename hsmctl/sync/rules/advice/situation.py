@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
@@ -27,14 +27,18 @@ from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import hsm_deletions
+from hsmctl.cluster.rules.hsm_steps import HsmDeletion, hsm_deletions
+from hsmctl.cluster.rules.parking import return_from_parking
 from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
+from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -65,6 +69,13 @@ class Purchase:
     """Whether a precondition was waived for the order, as when an HSM was degraded or unhealthy."""
     replaces: str = ""
     """The faulty HSM for which `hsm replace --repair` ordered it."""
+    faulty_place: str | None = None
+    """That HSM's interface, or else its address."""
+    original: tuple[str, ...] = ()
+    """The cluster's HSMs when that repair was planned."""
+    zone: str = ""
+    enlarges: bool = False
+    """Whether its operation deletes no HSM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,14 +87,24 @@ class EarlierActions:
     """Whether the last hold was set while keys were known to differ."""
     held_at: datetime | None = None
     """When the last hold was set, even if it has been released since."""
+    deleted_ids: frozenset[str] = frozenset()
+    """The HSMs that recent operations have deleted, or may have."""
+    refused_at: datetime | None = None
+    """When AWS last refused a repair in such a way that only waiting is left."""
+    returned_at: datetime | None = None
+    """When the cluster was last brought back from parking."""
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
     """Return what was done, by cluster id, according to the journal's records and the operations in them."""
     holds = {record.get("cluster", ""): record for record in records if record["kind"] == HOLD_SET}
     purchases: dict[str, list[Purchase]] = {}
+    refusal_times = {}
     for operation in operations:
+        repaired = repaired_hsm(operation.plan)
         for record in operation.steps:
+            if record.error.startswith(CHANGES_REFUSED):
+                refusal_times[operation.target] = operation.updated_at
             if record.step.action == ClusterAction.CREATE_HSM and record.changed and operation.started_at:
                 purchase = Purchase(
                     hsm_id=record.found.get(StepHsm.of(record.step.inputs).name, ""),
@@ -91,23 +112,34 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     ended=operation.updated_at or operation.started_at,
                     beside=tuple(record.before.get("known_hsms", "").split()),
                     despite_failure=any(check.waived for check in record.step.preconditions),
-                    replaces=_repaired_hsm_id(operation),
+                    zone=StepHsm.of(record.step.inputs).zone,
+                    enlarges=not hsm_deletions(operation.plan.steps),
                 )
+                if repaired:
+                    place = repaired.place
+                    purchase = replace(purchase, replaces=repaired.hsm, faulty_place=place, original=repaired.known)
                 purchases.setdefault(operation.target, []).append(purchase)
+    changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
+    deleted_ids = frozenset(deletion.hsm for deletion in hsm_deletions(changing_steps))
     return {
         cluster_id: EarlierActions(
             purchases=tuple(purchases.get(cluster_id, ())),
             is_hold_for_keys=bool(holds.get(cluster_id, {}).get("for_keys")),
             held_at=_time_of(holds.get(cluster_id, {})),
+            deleted_ids=deleted_ids,
+            refused_at=refusal_times.get(cluster_id),
+            returned_at=return_from_parking(cluster_id, operations),
         )
-        for cluster_id in {*holds, *purchases}
+        for cluster_id in {*holds, *(operation.target for operation in operations)}
     }
 
 
-def _repaired_hsm_id(operation: Operation) -> str:
-    if operation.plan.steps[-1].action == ClusterAction.FINISH_REPAIR:
-        return hsm_deletions(operation.plan.steps)[0].hsm
-    return ""
+def repaired_hsm(plan: Plan) -> HsmDeletion | None:
+    """Return the deletion of the faulty HSM, if the plan is a repair in which AWS has not replaced that yet."""
+    actions = [step.action for step in plan.steps]
+    if actions[-1:] == [ClusterAction.FINISH_REPAIR] and ClusterAction.WAIT_SUCCESSOR not in actions:
+        return next(iter(hsm_deletions(plan.steps)), None)
+    return None
 
 
 def _time_of(record: Mapping[str, Any]) -> datetime | None:
@@ -125,6 +157,7 @@ class Situation:
     hold: Hold | None = None
     observations: Sequence[Observation] = ()
     actions: EarlierActions = field(default_factory=EarlierActions)
+    own_roster: Roster = field(default_factory=Roster)
     unhealthy: Collection[str] = ()
     """The ids of the HSMs that CloudWatch reports as unhealthy."""
     key_counts: Samples = field(default_factory=dict)
@@ -142,6 +175,11 @@ class Situation:
     """The crypto users as whom the context logs in."""
     section: ClusterSection | None = None
     """The cluster's section of the settings, which suggested commands change; None if unknown."""
+
+    @cached_property
+    def roster(self) -> Roster:
+        """The HSMs that the cluster has and had, as far as this machine and the team's checks have seen."""
+        return self.own_roster.with_notes(self.observations).after(self.cluster, self.now)
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
@@ -297,10 +335,15 @@ class Situation:
             if problem.finding.key and problem.finding.is_partial and not problem.vanished_in
         )
         return {
-            (finding.hsms or finding.named_before, finding.first_hsms)
+            (finding.hsms or finding.named_before, self.with_successors(finding.first_hsms))
             for finding in findings
             if finding and finding.first_hsms
         }
+
+    def with_successors(self, hsm_ids: Sequence[str]) -> tuple[str, ...]:
+        """Return the ids, with those of the HSMs that AWS has put in their places."""
+        successors = ((hsm_id, self.roster.successor_of(hsm_id, self.cluster)) for hsm_id in hsm_ids)
+        return tuple(successor.hsm_id if successor else hsm_id for hsm_id, successor in successors)
 
     def has_spare(self, leaving: Collection[str]) -> bool:
         """Return whether the `leaving` HSMs need no replacement.

@@ -1,39 +1,49 @@
-"""Tells from a cluster's stored checks which HSMs have just joined it."""
+"""Tells which HSMs have just joined a cluster."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime, timedelta
 
-from hsmctl.state.rules.observation import Method, Observation, Scope
+from hsmctl.aws.metrics import Samples
+from hsmctl.state.rules.observation import Method, Observation
+from hsmctl.state.rules.roster import Roster
 
 FIRST_METRICS = timedelta(minutes=30)
 """The time that a new HSM gets for its first values in CloudWatch."""
-_FORMER_HSMS = "former_hsms"
-"""The detail that marks a note on the HSMs which the cluster had before one joined."""
 
 
-def recent_arrivals(observations: Sequence[Observation], hsm_ids: Collection[str], now: datetime) -> set[str]:
-    """Return those of the HSMs that the cluster did not have at some time within `FIRST_METRICS`."""
-    return {
-        hsm_id for report in _recent_reports(observations, now) for hsm_id in hsm_ids if hsm_id not in report.scope.hsms
-    }
+def recent_arrivals(
+    roster: Roster, observations: Sequence[Observation], hsm_ids: Collection[str], now: datetime
+) -> set[str]:
+    """Return those of the HSMs that did not work yet at some time within `FIRST_METRICS`.
+
+    The checks of earlier releases have no roster, but name all HSMs of their time, unless they read them one by one.
+    """
+    absences = [(seen.hsm_id, seen.joined_after) for seen in roster.hsms if seen.joined_after]
+    for check in observations:
+        if check.scope.method is Method.REPORT and check.scope.hsms:
+            absences += ((hsm_id, check.at) for hsm_id in hsm_ids if hsm_id not in check.scope.hsms)
+    return {hsm_id for hsm_id, at in absences if hsm_id in hsm_ids and abs(now - at) <= FIRST_METRICS}
 
 
-def arrival_notes(
-    observations: Sequence[Observation], hsm_ids: Collection[str], now: datetime
-) -> tuple[Observation, ...]:
-    """Return a note on the HSMs of the previous check if one has joined since, because the next check replaces it."""
-    reports = _recent_reports(observations, now)
-    previous = max(reports, key=lambda report: report.at, default=None)
-    if previous is None or {*hsm_ids} <= {*previous.scope.hsms}:
-        return ()
-    # Notes with different details do not replace each other, so each arrival keeps its own time.
-    detail = " ".join((_FORMER_HSMS, *sorted(previous.scope.hsms)))
-    return (Observation(at=previous.at, scope=Scope(hsms=previous.scope.hsms), details={detail: True}),)
+def seen_before(roster: Roster, moment: datetime) -> set[str]:
+    """Return the HSMs that were seen to work before that time."""
+    return {seen.hsm_id for seen in roster.hsms if seen.first_seen < moment and not seen.joined_after}
 
 
-def _recent_reports(observations: Sequence[Observation], now: datetime) -> list[Observation]:
-    """Return the recent observations that name all HSMs of their time. A reading names only those that answered."""
-    reports = (observation for observation in observations if observation.scope.method is Method.REPORT)
-    return [report for report in reports if report.scope.hsms and abs(now - report.at) <= FIRST_METRICS]
+def successors_by_metrics(
+    hsm_ids: set[str], log_starts: Mapping[str, datetime], health: Samples, now: datetime
+) -> set[str]:
+    """Return those of the HSMs that have never reported, if as many others have left within `FIRST_METRICS`.
+
+    Args:
+        log_starts: When the audit log of each HSM began. An HSM can be older than its log, but not younger.
+        health: The recent values of these HSMs, and of those that have left the cluster.
+    """
+    since = now - FIRST_METRICS
+    young_ids = {hsm_id for hsm_id in hsm_ids if log_starts.get(hsm_id, now) >= since and not health.get(hsm_id)}
+    left_ids = [
+        hsm_id for hsm_id, values in health.items() if hsm_id not in hsm_ids and values and values[-1].at >= since
+    ]
+    return young_ids if len(young_ids) <= len(left_ids) else set()

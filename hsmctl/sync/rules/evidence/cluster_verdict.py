@@ -81,8 +81,8 @@ class CoverageReport:
     """What the history stores of this check; None if the check only read counts."""
     certificate_notes: tuple[Observation, ...] = ()
     """What the history also stores about the trust anchors and the host's client certificate."""
-    arrival_notes: tuple[Observation, ...] = ()
-    """What it also stores if an HSM has joined."""
+    roster_notes: tuple[Observation, ...] = ()
+    """What it also stores about the HSMs that the cluster has and had."""
     unresolved: tuple[StoredFinding, ...] = ()
     """The cluster's open problems after this check, including those that it could not see."""
     parking: Parking | None = None
@@ -93,7 +93,7 @@ class CoverageReport:
     @property
     def notes(self) -> tuple[Observation, ...]:
         """What the history stores beside the check's own observation."""
-        return *self.arrival_notes, *self.certificate_notes
+        return *self.roster_notes, *self.certificate_notes
 
     @property
     def smallest_gap(self) -> int:

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.text_format import list_names, short_label
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
@@ -53,6 +53,8 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
     finding = from_details(problem.finding.details)
     if finding is None:
         return None
+    if gone_ids := _gone_holders(problem, cluster):
+        return _last_holder_gone(finding, problem, gone_ids, cluster.cluster_id, backups)
     if problem.standing is ProblemStanding.CURRENT:
         return _prefer_read_hsms(finding, problem, cluster)
     found_at = format_minute(problem.found_in.at)
@@ -70,6 +72,39 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
         certainty=Certainty.UNKNOWN,
         repair="",
         steps=steps,
+    )
+
+
+def _gone_holders(problem: OpenProblem, cluster: Cluster) -> tuple[str, ...]:
+    """Return the HSMs that had a key or user which others lacked, if all of them have left a cluster that serves."""
+    stored = problem.finding
+    if not (stored.is_partial and stored.can_be_lost and cluster.active_hsms) or stored.is_new or problem.deleted_in:
+        return ()
+    holders = {*stored.holders, *(problem.reading.holders if problem.reading else ())}
+    if stored.hsms:
+        holders |= {*problem.found_in.scope.hsms} - {*stored.hsms}
+    present_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.state is HsmState.ACTIVE or hsm.is_degraded_member}
+    return tuple(sorted(holders)) if holders.isdisjoint(present_ids) else ()
+
+
+def _last_holder_gone(
+    finding: SyncFinding, problem: OpenProblem, gone_ids: Sequence[str], cluster_id: str, backups: Sequence[Backup]
+) -> SyncFinding:
+    """Say that a key or user may be lost. A successor may have got it, so only a listing decides."""
+    says = f"may be lost: it was only on {some_hsms(gone_ids)}, which the cluster no longer has"
+    if backup_ids := _backups_between(backups, finding.made_after, datetime.max.replace(tzinfo=UTC) - CLOCKS_APART):
+        says += f" (backups that may have it: {list_names(backup_ids)})"
+    return replace(
+        finding,
+        severity=finding.severity if problem.standing is ProblemStanding.CURRENT else SyncSeverity.UNSEEN,
+        says=says,
+        headline=f"{finding.kind.capitalize()} {short_label(finding.name)} {says}",
+        cause=GONE,
+        hsms=(),
+        candidates=(),
+        certainty=Certainty.UNKNOWN,
+        repair="",
+        steps=(_check_step(cluster_id, finding.listed_by),),
     )
 
 

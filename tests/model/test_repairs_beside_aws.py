@@ -1,0 +1,226 @@
+"""AWS replaces the faulty HSM at any step of a repair, whatever it answers meanwhile. The cluster keeps its size."""
+
+from itertools import count, product
+
+import pytest
+from support.model.cloud import Reading
+from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, with_fault
+from support.model.printed_steps import follow_printed_steps
+from support.model.timeline import HOUR, MINUTE
+from support.sample_cluster import ZONES
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.errors import ExitCode
+
+pytestmark = pytest.mark.extended
+
+SHORT_FORM = {(is_dead, None, False), (lacks_key, Reading.OLD_GOES_FIRST, True)}
+RACES = [
+    pytest.param(*race, marks=() if race in SHORT_FORM else pytest.mark.slow)
+    for race in product(FAULTS, (None, *Reading), (False, True))
+]
+
+
+def let_aws_replace(scene):
+    scene.cloud.begin_replacement(scene.cluster.cluster_id, scene.faulty)
+
+
+def when_bought(scene, event):
+    """Let something happen once, while the repair's HSM is being created."""
+
+    def note(_kind, fields):
+        if fields.get("action") == "wait-hsm":
+            scene.cloud.after_record = lambda *_: None
+            event(scene)
+
+    scene.cloud.after_record = note
+
+
+def kill(scene):
+    scene.cloud.mishaps.dies = 1
+
+
+def follow(scene, ran):
+    def run(line):
+        return scene.change(line.split(" --confirm")[0]) if "--confirm" in line else scene.run(line)
+
+    return follow_printed_steps(run, scene.cloud.timeline.sleep, ran, "")
+
+
+def states(scene):
+    return list(scene.cloud.states(scene.cluster.cluster_id).values())
+
+
+def successor(scene):
+    return scene.cloud.successors[scene.faulty]
+
+
+@pytest.mark.parametrize(("fault", "reading", "is_killed"), RACES)
+def test_the_cluster_ends_with_its_size_whenever_aws_replaces_the_hsm(fault, reading, is_killed):
+    for position in count(1):
+        with with_fault(fault, "key store") as scene:
+            scene.cloud.readings = {reading}
+            records = []
+
+            def note(kind, fields, position=position, records=records):
+                records.append((kind, fields.get("action")))
+                if len(records) == position:
+                    let_aws_replace(scene)
+                    scene.cloud.mishaps.dies = int(is_killed)
+
+            scene.cloud.after_record = note
+            ran = scene.change(scene.repair_line)
+            if len(records) < position:
+                assert position > 3, "the repair does not get under way"
+                return
+            transcript = f"{records[:position]}\n" + follow(scene, ran)
+            assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+            assert scene.lost_items == [], transcript
+            assert not scene.cluster.differs("kek-1"), transcript
+            assert len(scene.cloud.purchases) <= 1, transcript
+            assert {*scene.cloud.successors.values()} <= {*scene.cluster.hsms}, transcript
+            assert ran.code == 0 or is_killed or reading not in (None, Reading.OLD_GOES_FIRST), transcript
+
+
+@pytest.mark.parametrize("minutes", [1, 30])
+def test_advice_that_is_pasted_too_late_names_the_successor_and_buys_nothing(minutes):
+    with with_fault(is_dead, "plain") as scene:
+        scene.run("status orders")
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(minutes * MINUTE)
+        removal = scene.change(f"hsm remove {scene.faulty} --cluster orders")
+        repair = scene.change(scene.repair_line)
+        assert successor(scene) in removal.err
+        assert repair.code == 0
+        assert f"{successor(scene)} has taken the place of {scene.faulty}" in repair.out
+        assert not scene.cloud.purchases
+
+
+def test_a_colleague_who_never_saw_the_old_hsm_learns_its_successor_from_the_teams_checks():
+    with with_fault(is_dead, "busy team") as scene:
+        scene.walk.machines[1].run("sync check orders")
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(20 * MINUTE)
+        assert successor(scene) in scene.change(scene.repair_line).out
+
+
+def test_the_plan_names_the_ending_and_a_colleagues_hsm_stays():
+    def add_and_replace(scene):
+        scene.cloud.add_hsm(scene.cluster.cluster_id, ZONES[1])
+        let_aws_replace(scene)
+
+    with with_fault(is_dead, "plain") as scene:
+        when_bought(scene, add_and_replace)
+        ran = scene.change(scene.repair_line)
+        assert "if AWS replaces it first, delete the new HSM" in ran.err
+        assert ran.code == 0
+        assert states(scene) == [HsmState.ACTIVE] * 4
+
+
+def test_the_repairs_hsm_stays_if_that_of_aws_lacks_the_key():
+    def replace_from_faulty_backup(scene):
+        scene.cloud.timeline.sleep(6 * MINUTE)
+        scene.cluster.backed_up_hsm = scene.cluster.hsms[scene.faulty]
+        let_aws_replace(scene)
+
+    with with_fault(lacks_key, "plain") as scene:
+        when_bought(scene, replace_from_faulty_backup)
+        ran = scene.change(scene.repair_line)
+        assert "may still be needed" in ran.err
+        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        scene.cluster.backed_up_hsm = None
+        transcript = follow(scene, ran)
+        assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+        assert len(scene.cloud.purchases) == 1, transcript
+
+
+def test_the_repairs_hsm_stays_if_another_has_failed_meanwhile():
+    def replace_and_fail(scene):
+        let_aws_replace(scene)
+        scene.cluster.set_dead(list(scene.cluster.hsms)[1], is_dead=True)
+
+    with with_fault(is_dead, "plain") as scene:
+        when_bought(scene, replace_and_fail)
+        assert "is still needed" in scene.change(scene.repair_line).err
+        assert list(scene.cluster.former_hsms) == [scene.faulty]
+
+
+def test_status_names_the_hsm_that_a_stopped_repair_has_left_over():
+    with with_fault(is_dead, "plain") as scene:
+        when_bought(scene, kill)
+        scene.change(scene.repair_line)
+        scene.run(f"operation abandon {next(iter(scene.cloud.open_operations))} --reason x")
+        scene.cloud.timeline.sleep(10 * MINUTE)
+        bought = list(scene.cluster.hsms)[-1]
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(200 * HOUR)
+        status = scene.run("status orders")
+        assert status.code == ExitCode.NO
+        assert f"{bought} is one HSM too many" in status.out
+
+
+def test_an_operation_whose_plan_did_not_name_the_ending_only_prints_the_removal():
+    with with_fault(is_dead, "plain") as scene:
+        when_bought(scene, kill)
+        scene.change(scene.repair_line)
+        journal = scene.machine.folder / "journal.jsonl"
+        as_0_7_0_stored_it = journal.read_text().replace("may_delete_own", "x").replace('"interface"', '"y"')
+        journal.write_text(as_0_7_0_stored_it)
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(30 * MINUTE)
+        ran = scene.change(f"operation resume {next(iter(scene.cloud.open_operations))}")
+        assert ran.code == ExitCode.PARTIAL
+        assert "hsmctl hsm remove " in ran.err
+        assert len(states(scene)) == 4
+
+
+def test_an_az_that_refuses_is_no_dead_end():
+    with with_fault(is_dead, "plain") as scene:
+        scene.cloud.refusing_zones = {ZONES[0]}
+        ran = scene.change(scene.repair_line)
+        assert f"to buy it in {ZONES[1]} instead" in ran.err
+        transcript = follow(scene, ran)
+        assert scene.faulty not in scene.cluster.hsms, transcript
+        assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+
+
+@pytest.mark.parametrize(("reading", "tries"), [(Reading.FULL_QUOTA, 1), (Reading.REFUSED_CHANGES, 3)])
+def test_if_aws_refuses_everything_the_advice_is_to_wait_for_it(reading, tries):
+    with with_fault(is_dead, "plain") as scene:
+        scene.cloud.readings = {reading}
+        *_, last_try = [scene.change(scene.repair_line) for _ in range(tries)]
+        assert f"wait until AWS has replaced {scene.faulty}" in last_try.err
+        assert f"Wait until AWS has replaced {scene.faulty}" in scene.run("status orders").out
+        scene.cloud.timeline.sleep(2 * HOUR)
+        assert "--repair" in scene.run("status orders").out
+
+
+def test_a_degraded_cluster_is_repaired():
+    with with_fault(is_dead, "plain") as scene:
+        scene.cloud.readings = {Reading.DEGRADED_CLUSTER}
+        ran = scene.change(scene.repair_line)
+        assert ran.code == 0, ran.err
+
+
+def test_the_advice_says_whether_waiting_is_enough():
+    with with_fault(is_dead, "plain") as scene:
+        assert "Waiting is enough, too: 2 HSMs still work" in scene.run("status orders").out
+        scene.cluster.set_dead(list(scene.cluster.hsms)[1], is_dead=True)
+        scene.cloud.timeline.sleep(10 * MINUTE)
+        assert "only 1 HSM still works" in scene.run("status orders").out
+
+
+def test_a_last_copy_is_urgent_and_may_be_lost_once_aws_has_replaced_its_hsm():
+    def has_only_copy(scene):
+        scene.cluster.lose("kek-2", scene.cluster.hsms.keys() - {scene.faulty})
+
+    with with_fault(has_only_copy, "plain") as scene:
+        scene.run("sync check orders --via each-hsm")
+        is_dead(scene)
+        scene.cloud.timeline.sleep(10 * MINUTE)
+        assert "No hold stops AWS" in scene.run("status orders").out
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(20 * MINUTE)
+        status = " ".join(scene.run("status orders").out.split())
+        assert "Key kek-2 may be lost" in status
+        assert "backups that may have it: backup-" in status
