@@ -279,7 +279,7 @@ def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], 
 
 def keep(target: Path, *ours: str) -> None:
     """Copy what was written, with neutral paths of the program; each lab as an archive, which keeps modes."""
-    caches = ("ui-last-*", "network-*", "key-labels", "key-names")
+    caches = ("ui-last-*", "network-*", "key-labels", "key-names", "rosters")
     left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", *caches)
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(HOME, target, ignore=left)

@@ -12,12 +12,15 @@ from tempfile import TemporaryDirectory
 
 import click
 import pytest
+from support.healthy.checks import CRON_LINE
+from support.model.cloud import Reading
 from support.model.timeline import DAY, MINUTE
 from support.model.walk import _IN_MEMORY
 from support.routine.jobs import JOBS, NO_JOB, Job
-from support.routine.watch import EVERY_CHECK, Watch
-from support.routine.world import LAPTOP
+from support.routine.watch import EVERY_CHECK, IN_TURN, Watch
+from support.routine.world import LAPTOP, RoutineWorld
 from support.verb_table import CHANGES
+from support.world import CLUSTER
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.app.root import root
@@ -141,3 +144,34 @@ def test_a_job_raises_no_alarm_and_hides_no_fault(job: Job, monitors: Monitors, 
         look()
     assert not false_alarms, "\n".join(dict.fromkeys(false_alarms))
     assert not watch.missed, "\n".join(dict.fromkeys(watch.missed))
+
+
+@pytest.mark.parametrize(
+    ("line", "reading"),
+    [
+        pytest.param(line, reading, marks=() if line in ("status", CRON_LINE) else pytest.mark.slow)
+        for line in dict.fromkeys(("status", CRON_LINE, *IN_TURN))
+        for reading in (None, Reading.OLD_GOES_FIRST)
+    ],
+)
+def test_a_maintenance_alarms_no_monitor_that_runs_by_itself(line: str, reading: Reading | None, folder: Path):
+    """AWS replaces each HSM in turn: while the monitor runs, during a pause of three days, and just before its end."""
+    world = RoutineWorld(folder, shares_state=False)
+    world.plane.readings = {reading}
+    watch = Watch(world, "monitor", saves_baseline=False)
+    false_alarms = []
+
+    def look_after(*pauses: int) -> None:
+        for seconds in pauses:
+            world.clock.sleep(seconds)
+            if (ran := watch.read(line)).code:
+                false_alarms.append(f"after {world.clock.monotonic() / MINUTE:.0f} min: {ran.out}{ran.err}")
+
+    look_after(0)
+    world.plane.maintain(CLUSTER)
+    look_after(*[2 * MINUTE, 4 * MINUTE, 4 * MINUTE, 10 * MINUTE] * 3)
+    world.plane.maintain(CLUSTER)
+    world.clock.sleep(3 * DAY)
+    world.plane.maintain(CLUSTER)
+    look_after(8 * MINUTE, 5 * MINUTE)
+    assert not false_alarms, "\n".join(false_alarms)

@@ -109,6 +109,10 @@ def aws_replaces_hsm(world: RoutineWorld) -> None:
     _configure_hosts(world)
 
 
+def aws_begins_maintenance(world: RoutineWorld) -> None:
+    world.plane.begin_replacement(CLUSTER, HSMS[0])
+
+
 def _configure_hosts(world: RoutineWorld) -> None:
     """As a tool for configuration management does; otherwise `status` rightly asks for it."""
     world.clients.hosts = dict.fromkeys(world.clients.hosts, tuple(hsm.address for hsm in world.orders.hsms))
@@ -217,6 +221,7 @@ HSM_JOBS = (
     Job("Terraform adds an HSM", (terraform_adds_hsm, ten_minutes), KMS_KEY),
     Job("Terraform removes an HSM", (terraform_removes_hsm, ten_minutes)),
     Job("AWS replaces an HSM", (aws_replaces_hsm, ten_minutes)),
+    Job("AWS maintains an HSM", (aws_begins_maintenance, ten_minutes), KMS_KEY),
 )
 CLUSTER_JOBS = (
     Job(

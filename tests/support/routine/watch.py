@@ -44,7 +44,9 @@ _LONGEST_PAUSE = 5 * MINUTE
 class Watch:
     """Runs the monitors on one machine. `missed` has the faults that they did not name."""
 
-    def __init__(self, world: RoutineWorld, machine: str, *, is_thorough: bool = False) -> None:
+    def __init__(
+        self, world: RoutineWorld, machine: str, *, is_thorough: bool = False, saves_baseline: bool = True
+    ) -> None:
         self.missed: list[str] = []
         self._world = world
         self._machine = machine
@@ -54,7 +56,7 @@ class Watch:
         self._seen = ""
         self._seen_at = 0.0
         self._ui = ContextSession(world.hsmctl(folder=world.folder / machine), lambda _: None)
-        self._has_baseline = bool(world.orders.hsms)
+        self._has_baseline = saves_baseline and bool(world.orders.hsms)
         if self._has_baseline:
             saved = world.type("sync check orders --save-baseline keys.json", machine)
             assert saved.code == 0, saved.out + saved.err
@@ -73,7 +75,7 @@ class Watch:
         lines = list(IN_TURN) if self._is_thorough else [next(self._turns)]
         if self._are_hosts_outdated():
             lines.append(EVERY_CHECK)
-        answers = {line: self._read(line) for line in dict.fromkeys((*lines, CRON_LINE, "status"))}
+        answers = {line: self.read(line) for line in dict.fromkeys((*lines, CRON_LINE, "status"))}
         for fault in FAULTS if self._is_thorough else next(self._faults):
             self._try_fault(fault, may_be_unseen=fault is differing_key and not has_passwords)
         return [f"{line} -> {ran.code}\n{ran.out}{ran.err}" for line, ran in answers.items() if ran.code]
@@ -106,7 +108,7 @@ class Watch:
         world.bucket.objects = objects
         shutil.rmtree(copy)
 
-    def _read(self, line: str) -> Ran:
+    def read(self, line: str) -> Ran:
         if line == OPEN_UI:
             return asyncio.run(self._read_ui())
         ran = self._world.type(line, self._machine)

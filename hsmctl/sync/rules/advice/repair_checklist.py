@@ -197,7 +197,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
     """
     repair = checklist_of_steps(steps)
     faulty = FaultyHsm(hsm, situation)
-    bought_ids = {other.hsm_id for other in faulty.replacements} | {order.hsm_id for order in faulty.orders}
+    bought_ids = {order.hsm_id for order in faulty.orders}
     is_leaving = hsm.state is HsmState.DELETE_IN_PROGRESS and bool(bought_ids)
     if repair is None or hsm.creation_failed or not (hsm in situation.failed_hsms or is_leaving):
         return repair

@@ -1,0 +1,116 @@
+"""What `status` and `timeline` say of HSMs that AWS has replaced, and of time that has passed unwatched."""
+
+from dataclasses import replace
+from itertools import count
+
+import pytest
+from support.model.timeline import DAY, MINUTE
+from support.routine.jobs import MAY_BE_PARKED, PARK, UNPARK, perform
+from support.routine.world import LAPTOP, RoutineWorld
+from support.world import CLUSTER, HSMS
+
+from hsmctl.aws.cluster import Certificates, ClusterState
+from hsmctl.base.errors import ExitCode
+from hsmctl.state.rules.initialization import Initialization
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture
+def world(tmp_path):
+    return RoutineWorld(tmp_path, shares_state=False)
+
+
+@pytest.fixture(params=["with state", "without state"])
+def status(request, world):
+    """Runs `status` on a monitor that keeps its state folder, or on a new one each time."""
+    numbers = count(step=request.param == "without state")
+    return lambda: world.type("status", f"monitor-{next(numbers)}")
+
+
+def replace_first(world):
+    world.plane.begin_replacement(CLUSTER, HSMS[0])
+    return world.plane.successors[HSMS[0]]
+
+
+def stop_metrics(world, hsm_id):
+    world.plane.true[CLUSTER].hsms[hsm_id].measured_from = world.clock.monotonic() + DAY
+
+
+def test_a_successor_has_half_an_hour_for_its_first_metrics(world, status):
+    world.plane.first_metrics_after = DAY
+    status()
+    successor = replace_first(world)
+    codes = []
+    for minutes in (2, 4, 20, 12):
+        world.clock.sleep(minutes * MINUTE)
+        ran = status()
+        codes.append(ran.code)
+    assert codes == [0, 0, 0, ExitCode.PARTIAL]
+    assert successor in ran.out
+
+
+def test_an_old_hsm_whose_metrics_stop_is_reported_beside_a_successor(world, status):
+    world.plane.first_metrics_after = 0
+    status()
+    replace_first(world)
+    stop_metrics(world, HSMS[1])
+    world.clock.sleep(12 * MINUTE)
+    ran = status()
+    assert ran.code == ExitCode.PARTIAL
+    assert HSMS[1] in ran.out
+
+
+def test_a_successor_that_came_during_a_long_pause_is_not_taken_for_new(world, status):
+    world.plane.first_metrics_after = 9 * DAY
+    status()
+    replace_first(world)
+    world.clock.sleep(3 * DAY)
+    assert status().code == ExitCode.PARTIAL
+
+
+def test_the_reading_of_any_command_makes_a_successor_known(world):
+    world.plane.obstacles.add("logs denied")
+    world.type("hsm list")
+    replace_first(world)
+    world.clock.sleep(8 * MINUTE)
+    assert world.type("status").code == 0
+
+
+def test_the_timeline_shows_the_replacement(world):
+    world.type("hsm list")
+    successor = replace_first(world)
+    world.clock.sleep(8 * MINUTE)
+    assert f"AWS replaced {HSMS[0]} with {successor}" in world.type("timeline orders -o json").out
+
+
+def test_a_damaged_roster_is_done_without(world):
+    world.type("hsm list")
+    (file,) = (world.folder / LAPTOP / "rosters").iterdir()
+    file.write_text('{"cluster": 1')
+    assert world.type("status").code == 0
+
+
+@pytest.mark.parametrize("machine", [LAPTOP, "monitor"])
+def test_after_parking_the_limit_for_a_backup_counts_from_the_return(world, machine):
+    for line in (MAY_BE_PARKED, PARK):
+        perform(world, line)
+    world.clock.sleep(3 * DAY)
+    world.type("backup check", "monitor")
+    perform(world, UNPARK)
+    assert world.type("backup check", machine).code == 0
+    assert "backup is 3" in world.type("status -o json", machine).out
+    assert world.type("status", machine).code == 0
+    world.clock.sleep(2 * DAY)
+    assert world.type("backup check", machine).code == ExitCode.NO
+
+
+def test_a_request_that_is_no_longer_the_clusters_is_reported(world):
+    first_hsm, *_ = world.orders.hsms
+    uninitialized = {"state": ClusterState.UNINITIALIZED, "certificates": Certificates(csr="new request")}
+    world.plane.held[CLUSTER] = replace(world.orders, hsms=(first_hsm,), **uninitialized)
+    assert world.type("status").code == 0
+    world.hsmctl().initializations.save(Initialization(cluster_id=CLUSTER, csr_sha256="of the old request"))
+    ran = world.type("status")
+    assert ran.code == ExitCode.NO
+    assert "--restart" in ran.out
