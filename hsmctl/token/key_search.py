@@ -26,7 +26,9 @@ from hsmctl.token.rules.key_pairs import (
     KeyGroup,
     check_value,
     group_of,
+    group_pairs,
     narrowing_attributes,
+    public_value,
 )
 from hsmctl.token.rules.return_values import LOST
 from hsmctl.token.rules.stored_certificate import certified_values
@@ -118,16 +120,27 @@ class KeySearch:
             matches += aliased_keys(name, self.keys)
         if needs_other_half(name, matches, classes):
             self.find_related(matches)
+        elif classes and classes[0] is ObjectClass.CERTIFICATE and any(key.is_certificate for key in matches):
+            # Whether the certificate is this key's shows only from a private key together with its public key.
+            self.find_related(
+                [
+                    key
+                    for key, public, _ in group_pairs(matches)
+                    if key.identity.object_class is ObjectClass.PUBLIC
+                    or (key.identity.object_class is ObjectClass.PRIVATE and not (public or public_value(key)))
+                ]
+            )
         return choose(name, self.keys, classes, where)
 
     def find_whole(self, part: Key) -> WholeKey:
-        """Return the key that an object belongs to, with the certificates that share a label or an id with it."""
+        """Return the key that an object belongs to, with all its certificates."""
         self.find_related([part])
+        self.find_certificates()
         return whole_key_of(part, self.keys)
 
-    def find_loose_certificates(self) -> None:
-        """Add all certificates if a private key has no id, because only their values then lead to it."""
-        if any(key.identity.object_class is ObjectClass.PRIVATE and not key.identity.key_id for key in self.keys):
+    def find_certificates(self) -> None:
+        """Add all certificates, unless only secret keys were found: no search by public key finds a certificate."""
+        if any(key.is_certificate or key.identity.object_class in _PAIR_CLASSES for key in self.keys):
             self.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
 
     def list_all(self) -> None:

@@ -43,14 +43,16 @@ def test_an_alias_deletes_only_the_certificate_and_names_the_key(site):
     site.plant_as("keytool", "ec", "jars")
     ran = site.key("delete jars --pair --now test")
     assert objects(site) == [("private-key", "")]
-    follow(site, ran, "delete")
+    assert "hsmctl key delete" not in ran.out + ran.err
+    (name,) = set(re.findall(r"its name is then (\S+)", ran.out + ran.err))
+    site.key(f"delete {name} --now test")
     assert objects(site) == []
 
 
 def test_a_doubled_alias_deletes_nothing(site):
     site.plant_as("keytool", "ec", "jars")
     site.key("selfsign jars --subject CN=new --out new.crt")
-    assert "first rename it" in site.key("cert import new.crt --key jars", REFUSED).err
+    assert "the only name of its key" in site.key("cert import new.crt --key jars", REFUSED).err
     site.key("cert import new.crt --key jars --allow-duplicate")
     site.key("delete jars --now test", REFUSED)
 

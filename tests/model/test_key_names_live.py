@@ -1,6 +1,7 @@
 """The random walk over the labels of keys, on a cluster."""
 
 import pytest
+from support.key.chain_walk import ChainWalk
 from support.key.key_sites import cluster_site
 from support.key.name_walk import walk
 
@@ -13,3 +14,12 @@ def test_labels_work_after_any_sequence_of_changes(seed):
     with cluster_site() as site:
         successes = walk(site, seed, steps=25)
     assert successes["decrypt"] + successes["verify"]
+
+
+@pytest.mark.slow
+@pytest.mark.time_limit(1800)  # about a hundred commands
+@pytest.mark.parametrize("seed", range(3))
+def test_no_key_loses_its_name_certificate_or_chain_to_a_colleague(seed):
+    with cluster_site() as site:
+        done = ChainWalk(site, seed, colleague="other").run(steps=4)
+    assert done["namesake"]

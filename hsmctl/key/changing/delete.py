@@ -30,7 +30,9 @@ from hsmctl.key.changing.planning import (
     ChooseKeys,
     count_or_name,
 )
+from hsmctl.key.finding.chain_warnings import deletion_warnings
 from hsmctl.key.finding.cli_reports import ClusterKeys, is_same_key, report_by_reference
+from hsmctl.key.finding.stored_chains import find_chains
 from hsmctl.key.linter import KeyLinter
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.attribute_limits import as_on_every_hsm, differing_values
@@ -61,6 +63,7 @@ from hsmctl.token.rules.key_purpose import HALVES, USES
 from hsmctl.token.rules.key_record import deletion_record, key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris, fingerprints_for_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import retired_certificates
 from hsmctl.token.token_opener import permanent_identity
 
 _logger = logging.getLogger(__name__)
@@ -89,7 +92,7 @@ class KeyDeletion(Service):
         """
 
         def find_more(search: KeySearch) -> None:
-            search.find_loose_certificates()
+            find_chains(search, scope.names)
             self._find_other_unwrapper(search)
 
         found = self.use(ChangePlanning).select_keys(scope, choose, seconds, find_more)
@@ -121,10 +124,12 @@ class KeyDeletion(Service):
         )
         preconditions += deletion_checks
         summary = self.journal.summary()
+        delete = partial(Command, "key delete", cluster=SAME_CLUSTER)
         warnings = (
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
-            *left_behind_warnings(selected, keys, "not deleted", partial(Command, "key delete", cluster=SAME_CLUSTER)),
+            *left_behind_warnings(selected, keys, "not deleted", delete, parts=retired_certificates(selected, keys)),
+            *deletion_warnings(selected, keys, self.clock.now()),
             *certificate_warnings,
             _shared_keys_warning(reports),
         )

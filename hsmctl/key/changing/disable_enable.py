@@ -75,7 +75,7 @@ class KeyDisabling(Service):
             )
             for key in usable
         )
-        warnings = left_behind_warnings(selected, keys, "not disabled", disable, _has_uses)
+        warnings = left_behind_warnings(selected, keys, "not disabled", disable, _has_uses, keys_left(selected, keys))
         return self.use(AttributeSteps).plan(
             f"disable {count_or_name(usable)}", scope, replica, usable, steps, *warnings
         )
@@ -110,7 +110,9 @@ class KeyDisabling(Service):
             says = f"enable {key.identity.object_class} {name_for(key)}: {', '.join(record.uses)}"
             steps.append(change_step(key, token, dict.fromkeys(record.uses, True), says, "enable"))
         enable = partial(Command, "key enable", cluster=SAME_CLUSTER)
-        warnings = left_behind_warnings(selected, keys, "not enabled", enable, disabling_record)
+        warnings = left_behind_warnings(
+            selected, keys, "not enabled", enable, disabling_record, keys_left(selected, keys)
+        )
         return self.use(AttributeSteps).plan(
             f"enable {count_or_name(was_disabled)}", scope, replica, was_disabled, tuple(steps), *warnings
         )

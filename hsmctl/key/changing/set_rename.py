@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -21,6 +22,8 @@ from hsmctl.key.changing.planning import (
 )
 from hsmctl.key.creating.labels import LabelChecks, check_not_empty
 from hsmctl.key.creating.shared_labels import SharedLabels
+from hsmctl.key.finding.chain_warnings import renaming_warnings
+from hsmctl.key.finding.stored_chains import find_chains
 from hsmctl.key.rules.attribute_limits import differing_values
 from hsmctl.key.rules.change_steps import (
     attributes_of_half,
@@ -34,6 +37,7 @@ from hsmctl.key.rules.labels import ANOTHER_LABEL
 from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.lint_rules import TRUST_WRAPPING_KEY
 from hsmctl.key.rules.lost_uses import what_stops
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.replicas import NoLibrary
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 from hsmctl.token.rules.key import Key, ObjectClass, text
@@ -42,6 +46,7 @@ from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.key_record import key_of_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import keys_left, private_keys, retired_certificates
 
 
 class KeyAttributes(Service):
@@ -70,9 +75,15 @@ class KeyAttributes(Service):
         namesake_searches: list[Template] = [
             {name_for: wanted[name_for]} for name_for in ("label", "id") if name_for in wanted
         ]
-        select = partial(
-            self.use(ChangePlanning).select_keys, find_more=lambda search: search.find_each(namesake_searches)
-        )
+
+        def find_more(search: KeySearch) -> None:
+            if "id" in wanted:
+                search.find_certificates()
+            elif "label" in wanted and any(key.is_certificate for key in search.keys):
+                find_chains(search, scope.names)
+            search.find_each(namesake_searches)
+
+        select = partial(self.use(ChangePlanning).select_keys, find_more=find_more)
         try:
             found = select(scope, choose, seconds)
         except NoLibrary:
@@ -103,15 +114,17 @@ class KeyAttributes(Service):
             )
             for key in changed
         )
-        warnings = (
+        warnings: tuple[str, ...] = (
             _lost_uses_warning(values_by_key),
             _trusted_key_advice(wanted) if replica.cluster_id else "",
             _old_id_warning(wanted, selected),
             *_unchanged_parts_warnings(wanted, selected, keys),
             *certificate_warnings,
         )
-        if isinstance(label := wanted.get("label"), bytes) and not all(key.is_certificate for key in changed):
-            check_can_rename_to(replica, label)
+        if isinstance(label := wanted.get("label"), bytes):
+            warnings += (*_alias_warnings(selected, keys, label), *renaming_warnings(selected, keys, label))
+            if not all(key.is_certificate for key in changed):
+                check_can_rename_to(replica, label)
         plan = self.use(AttributeSteps).plan(
             f"change {count_or_name(changed)}", scope, replica, changed, steps, *warnings
         )
@@ -203,7 +216,7 @@ def _unchanged_parts_warnings(
 
     def matters(part: Key) -> bool:
         # A certificate and its key may have different labels on purpose.
-        if "label" in wanted and (part.is_certificate or selected[0].is_certificate):
+        if "label" in wanted and part.is_certificate:
             return not old_labels.isdisjoint((part.identity.label, b""))
         return bool(changes[uri_for(part)])
 
@@ -213,7 +226,29 @@ def _unchanged_parts_warnings(
         words = (f"{name}={value_as_text(name, value)}" for name, value in changes[uri].items())
         return Command("key set", uri, *words, cluster=SAME_CLUSTER)
 
-    return left_behind_warnings(selected, keys, "not changed", command, matters)
+    parts = retired_certificates(selected, keys)
+    if "label" not in wanted:  # a certificate is renamed to make room for the next one, and its key stays in use
+        parts += keys_left(selected, keys)
+    return left_behind_warnings(selected, keys, "not changed", command, matters, parts)
+
+
+def _alias_warnings(selected: Sequence[Key], keys: Sequence[Key], label: bytes) -> Iterator[str]:
+    """Warn if a key of keytool loses its alias, or keeps an id that keytool would derive from the old alias again."""
+    for whole in private_keys(keys):
+        key_id = whole.key.identity.key_id
+        kept_labels = {alias.identity.label if alias not in selected else label for alias in whole.aliases}
+        if whole.key in selected:
+            if kept_labels - {label}:
+                yield f"once the key has a label, hsmctl no longer finds it by the alias {whole.name}; Java still does"
+        elif key_id not in kept_labels and any(alias.identity.label == key_id for alias in whole.aliases):
+            # It differs for each key, and a dry run prints the same one.
+            new_id = hashlib.sha256(key_id + whole.aliases[0].der).hexdigest()[:16]
+            options = {"--pair": bool(whole.public)}
+            yield (
+                f"the key keeps the id {key_id.hex()}, which keytool would also give a new key {text(key_id)}; Java "
+                "could then use neither. Give it another id: "
+                + Command("key set", text(label), f"id={new_id}", cluster=SAME_CLUSTER, options=options)
+            )
 
 
 def _old_id_warning(wanted: Mapping[str, bool | bytes], selected: Sequence[Key]) -> str:

@@ -40,6 +40,7 @@ from hsmctl.key.creating.labels import (
 )
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.creating.wait_step import replication_check
+from hsmctl.key.finding.chain_warnings import copy_warnings
 from hsmctl.key.finding.public_keys import public_key_of
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, allows_duplicate, plan_names, with_label_checks
@@ -77,7 +78,9 @@ from hsmctl.token.rules.mechanism import Mechanism, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.proof import NONCE_BYTES, verify_signatures
 from hsmctl.token.rules.replica import Reading, Replica
+from hsmctl.token.rules.stored_certificate import is_ca_certificate
 from hsmctl.token.rules.transport_name import TransportName, is_software, oaep_hash
+from hsmctl.token.rules.whole_key import certificates_left, keys_left
 
 _FALLBACK_OAEP_HASH = "sha1"
 """The hash to try last. Tokens do not list their OAEP hashes, and some use SHA-1 whatever is requested."""
@@ -134,17 +137,20 @@ class KeyCopy(Service):
 
         def find_originals(search: KeySearch) -> None:
             search.find_candidates(names)
-            search.find_loose_certificates()
+            search.find_certificates()
 
         source_content, source_inputs = self._read_end(source, "from", find_originals)
         selected = tuple(choose(source_content.keys))
         if not selected:
             raise NotFound("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*selected, *public_keys_of(selected, source_content.keys))
+        certificates = [key for key in objects if key.is_certificate] + certificates_left(objects, source_content.keys)
 
         def find_namesakes(search: KeySearch) -> None:
             search.find_labels(key.identity.label for key in objects)
             search.find_identities(key.identity for key in objects if not key.identity.label)
+            if certificates:  # the target may have them, or their issuers, under other labels
+                search.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
 
         target_content, target_inputs = self._read_end(target, "to", find_namesakes)
         label_checks: tuple[Precondition, ...] = ()
@@ -459,9 +465,13 @@ def _not_copied_warnings(
         options["--crypto-user"] = user
     command = partial(Command, "key copy", cluster=None, options=options)
     settled = {(key.identity, key.material) for key in (*halves, *on_target)}
+    # Whoever copies an issuer does not mean the key of its CA.
+    leaves = [key for key in objects if not (key.is_certificate and is_ca_certificate(key))]
+    parts = [*certificates_left(objects, on_source), *keys_left(leaves, on_source)]
     yield from left_behind_warnings(
-        objects, on_source, "not copied", command, lambda part: (part.identity, part.material) not in settled
+        objects, on_source, "not copied", command, lambda part: (part.identity, part.material) not in settled, parts
     )
+    yield from copy_warnings(objects, on_source, on_target, command)
 
 
 def _target_of(step: Step) -> str:

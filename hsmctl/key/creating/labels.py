@@ -49,14 +49,15 @@ from hsmctl.key.rules.labels import (
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.replicas.background_session import BackgroundSession
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch, find_same_object
+from hsmctl.token.key_search import KeySearch, find_same_object, related_keys
 from hsmctl.token.rules.key import LONGEST_LABEL, Identity, Key, ObjectClass, text
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
 from hsmctl.token.rules.key_pairs import distinct_keys
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.whole_key import whole_keys
+from hsmctl.token.rules.stored_certificate import certified_fingerprint
+from hsmctl.token.rules.whole_key import whole_key_of, whole_keys
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -220,8 +221,7 @@ class LabelChecks(Service):
             holders = [key for key in self.without_other_users(replica, holders) if key.is_certificate]
         fix: str = ANOTHER_LABEL
         if stored := next((key for key in holders if key.is_certificate), None):
-            rename = Command("key rename", uri_of(stored.identity), Blank("OLD"), cluster=SAME_CLUSTER)
-            fix += "; to renew that certificate, first rename it: " + rename
+            fix += _renewal_advice(token, stored, new)
         self.check(replica, [new], holders, fix=fix)
 
     def _check_with_cli(
@@ -272,6 +272,19 @@ class LabelChecks(Service):
         """
         lacks_aws = not (replica.is_implied or names_aws(self.context))
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws
+
+
+def _renewal_advice(token: Token, stored: Key, new: Key) -> str:
+    """Say how `new` takes the place of a stored certificate of the same key. An alias must keep naming its key."""
+    if certified_fingerprint(stored) != certified_fingerprint(new):
+        return "; the stored certificate is for another key"
+    if whole_key_of(stored, related_keys(token, stored)).aliases:
+        return (
+            "; that certificate is the only name of its key. To renew it, store the new one with --label NEW, delete "
+            f"the old one, and rename NEW to {stored.title}"
+        )
+    rename = Command("key rename", uri_of(stored.identity), Blank("OLD"), cluster=SAME_CLUSTER)
+    return "; to renew that certificate, first rename it: " + rename
 
 
 def check_not_empty(label: bytes, *, allow_duplicate: bool = False) -> None:

@@ -44,7 +44,6 @@ from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.whole_key import whole_key_of
 from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
@@ -61,8 +60,8 @@ class StoredCertificate:
     """The PKCS#11 object of the certificate itself."""
     facts: CertificateFacts
     has_private: bool
-    """Whether the token holds the certificate's private key. A private key with the certificate's id counts, unless its
-    public key is known to differ. A certificate without an id is matched by its public key."""
+    """Whether the token holds the certificate's private key. The public key decides; if the token does not show that of
+    a private key, an equal id does."""
 
 
 class KeyCertificates(Service):
@@ -203,16 +202,15 @@ class KeyCertificates(Service):
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
-        certificates = _certificates_of(token, key)
+        certificates = KeySearch.for_token(token).find_whole(key).certificates
         if not certificates:
             why = f"{replica.name} has no certificate for this key"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
         parsed_certificates = []
         errors = []
         for certificate in certificates:
-            der = token.objects.values(certificate).get("value", b"")
             try:
-                parsed_certificates.append(KeyFormats().certificates(der)[0])
+                parsed_certificates.append(KeyFormats().certificates(certificate.der)[0])
             except UsageError as error:
                 errors.append(error)
         if not parsed_certificates:
@@ -223,7 +221,7 @@ class KeyCertificates(Service):
         """Return the chain of issuers of the certificate `der`, as far as the token stores it, as DER."""
         if is_self_signed(der):
             return []
-        stored = (token.objects.values(key).get("value", b"") for key in token.objects.find({"class": 1}))
+        stored = (key.der for key in token.objects.find({"class": 1}))
         return chain_of(der, [other for other in stored if certified_key(other)], self.clock.now())[1:]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
@@ -252,13 +250,20 @@ class KeyCertificates(Service):
         """
 
         def export_from_token(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
-            key = find_one(token, name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
-            if key.identity.object_class is ObjectClass.CERTIFICATE:
-                values = token.objects.values(key)
-                return KeyFormats().encode_public_object(key, values, encoding), renewal_warnings(
-                    token, key, values.get("value", b"")
-                )
+            search = KeySearch.for_token(token)
+            key = search.find_part(name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
+            if key.is_certificate:
+                data = KeyFormats().encode_public_object(key, {"value": key.der}, encoding)
+                return data, renewal_warnings(token, key, key.der)
             store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
+            namesakes = [other for other in search.keys if other.is_certificate and name.fits(other)]
+            if namesakes and not search.find_whole(key).certificates:
+                raise Conflict(
+                    f"cannot find the certificate of {key.identity}",
+                    f"the certificate {namesakes[0].title} on {replica.name} is for another key",
+                    "to export that certificate: "
+                    + Command("key cert export", exact_uris(search.keys)(namesakes[0]), cluster=SAME_CLUSTER),
+                )
             stored = self.stored_certificates(replica, token, key, store)
             der = bytes(self.own_certificate(token, key, stored).template["value"])
             data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
@@ -298,12 +303,9 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
     certificates = token.objects.find({"class": 1})
     warnings = []
     for other in certificates:
-        if other == named:
+        if other == named or certified_key(other.der) != public_key:
             continue
-        other_der = token.objects.values(other).get("value", b"")
-        if certified_key(other_der) != public_key:
-            continue
-        other_start, other_end = validity_period(other_der)
+        other_start, other_end = validity_period(other.der)
         if other_start > start or other_end > end:
             name = unique_label(other, certificates) or exact_uris(certificates)(other)
             warnings.append(
@@ -315,19 +317,16 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
 
 
 def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
-    der = token.objects.values(key).get("value", b"")
     key_id = key.identity.key_id
     try:
-        facts = certificate_facts(der)
+        facts = certificate_facts(key.der)
     except UsageError:
         return StoredCertificate(key=key, facts=_UNREADABLE, has_private=False)
-    public = certified_key(der)
-    if key_id:
-        private_keys = token.objects.find({"class": 3, "id": key_id})
-        # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
-        has_private = any(known_public_key(token, private) in (b"", public) for private in private_keys)
-    else:
-        has_private = token_fingerprint(public) in private_fingerprints()
+    public = certified_key(key.der)
+    same_id = token.objects.find({"class": 3, "id": key_id}) if key_id else ()
+    # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
+    has_private = any(known_public_key(token, private) in (b"", public) for private in same_id)
+    has_private = has_private or token_fingerprint(public) in private_fingerprints()
     return StoredCertificate(key=key, facts=facts, has_private=has_private)
 
 
@@ -338,15 +337,6 @@ def _private_fingerprints(token: Token) -> set[bytes]:
     groups = group_pairs(search.keys)
     pairs = (group for group in groups if group.key.identity.object_class is ObjectClass.PRIVATE)
     return {fingerprint for pair in pairs for fingerprint in public_fingerprints(pair)}
-
-
-def _certificates_of(token: Token, key: Key) -> Sequence[Key]:
-    """Return the key's certificates; all are read only if none has its id or label."""
-    search = KeySearch.for_token(token)
-    if certificates := search.find_whole(key).certificates:
-        return certificates
-    search.find_each([{"class": 1}])
-    return whole_key_of(key, search.keys).certificates
 
 
 def _find_private_and_public(replica: Replica, token: Token, name: KeyName) -> tuple[Key, bytes]:

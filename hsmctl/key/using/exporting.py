@@ -55,7 +55,7 @@ class KeyExport(Service):
             warnings: tuple[str, ...] = ()
             for key in keys:
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
-                    warnings += renewal_warnings(token, key, token.objects.values(key).get("value", b""))
+                    warnings += renewal_warnings(token, key, key.der)
             return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
         return self.connection.token_opener.read(replicas, seconds, encode_objects)

@@ -21,7 +21,7 @@ from hsmctl.token.rules.key import CLASS_NUMBERS, LONGEST_LABEL, Key, ObjectClas
 from hsmctl.token.rules.key_pairs import JoinedBy, KeyGroup, distinct_keys, group_of
 from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.pkcs11_uri import SCHEME, Uri, exact_uris
-from hsmctl.token.rules.whole_key import certificates_left, whole_keys
+from hsmctl.token.rules.whole_key import certificates_left, is_for_other_keys, whole_keys
 
 _MOST_SHOWN = 5
 """Maximum number of matches in an error message."""
@@ -181,6 +181,8 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
     matches += aliased_keys(name, keys)
     matched_keys = [key for key in matches if key.identity.object_class in HALVES]
     candidates = [key for key in matches if key.identity.object_class not in HALVES]
+    if ObjectClass.CERTIFICATE in classes:  # a cluster shows those of all users, and labels are reused
+        candidates = [key for key in candidates if not is_for_other_keys(key, matched_keys, keys)]
     # A command that wants a certificate above all, and finds one, does not depend on the keys of that name.
     if matched_keys and not (classes and _of_best_class(candidates, classes[:1])):
         group = _only_group(name, matched_keys, classes)
@@ -193,7 +195,7 @@ def choose(name: KeyName, keys: Sequence[Key], classes: Sequence[ObjectClass] = 
         raise NoSuchKey(
             f"cannot use {name.text}", f"it is a {actual_classes}", f"name a {' or a '.join(classes)}", name=name
         )
-    if len(usable) > 1 and classes and usable[0].is_certificate:  # a cluster shows those of all users
+    if len(usable) > 1 and classes and usable[0].is_certificate:
         usable = [key for key in certificates_left(matched_keys, keys) if key in usable] or usable
     if len(usable) > 1:
         raise AmbiguousName(name, usable)

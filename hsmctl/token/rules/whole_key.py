@@ -31,6 +31,11 @@ class WholeKey(NamedTuple):
             return ()
         return tuple(certificate for certificate in self.certificates if certificate.identity.key_id == key_id)
 
+    @property
+    def name(self) -> str:
+        """The name for a message; for a key without a label, its shortest alias."""
+        return min((alias.title for alias in self.aliases), key=len, default=self.key.title)
+
 
 def whole_keys(objects: Sequence[Key]) -> Iterator[WholeKey]:
     """Yield every key among a token's objects, in linear time. Copies of one key share their certificates."""
@@ -56,19 +61,38 @@ def whole_key_of(part: Key, objects: Sequence[Key]) -> WholeKey:
 def certificates_left(selected: Iterable[Key], objects: Sequence[Key]) -> list[Key]:
     """Return the certificates of the selected private keys that are not selected themselves."""
     chosen = set(selected)
-    certificates = (part for whole in _private_keys(objects) if whole.key in chosen for part in whole.certificates)
+    certificates = (part for whole in private_keys(objects) if whole.key in chosen for part in whole.certificates)
     return [certificate for certificate in dict.fromkeys(certificates) if certificate not in chosen]
+
+
+def retired_certificates(selected: Sequence[Key], objects: Sequence[Key]) -> list[Key]:
+    """Return those of `certificates_left` that no unselected copy of the key has too."""
+    chosen = set(selected)
+    kept = {part for whole in private_keys(objects) if whole.key not in chosen for part in whole.certificates}
+    return [certificate for certificate in certificates_left(selected, objects) if certificate not in kept]
 
 
 def keys_left(selected: Iterable[Key], objects: Sequence[Key]) -> list[Key]:
     """Return the private keys of the selected certificates that are not selected themselves."""
     chosen = set(selected)
-    keys = (whole.key for whole in _private_keys(objects) if chosen.intersection(whole.certificates))
+    keys = (whole.key for whole in private_keys(objects) if chosen.intersection(whole.certificates))
     return [key for key in keys if key not in chosen]
 
 
-def _private_keys(objects: Sequence[Key]) -> Iterator[WholeKey]:
+def private_keys(objects: Sequence[Key]) -> Iterator[WholeKey]:
+    """Yield the whole keys whose private key the user sees."""
     return (whole for whole in whole_keys(objects) if whole.key.identity.object_class is ObjectClass.PRIVATE)
+
+
+def is_for_other_keys(certificate: Key, named: Sequence[Key], objects: Sequence[Key]) -> bool:
+    """Return whether the public keys show that a certificate belongs to no private key that has a `named` half."""
+    wholes = [whole for whole in private_keys(objects) if any(half in named for half in (whole.key, *whole.public))]
+    is_known = certified_fingerprint(certificate) and all(_fingerprints(whole.key, whole.public) for whole in wholes)
+    return bool(wholes and is_known) and not any(certificate in whole.certificates for whole in wholes)
+
+
+def _fingerprints(key: Key, public: Sequence[Key]) -> set[bytes]:
+    return set(map(public_value, (key, *public))) - {b""}
 
 
 def _links(part: Key, fingerprint: bytes) -> tuple[bytes, ...]:
@@ -80,7 +104,7 @@ def _certifies(certificate: Key, group: KeyGroup) -> bool:
     object_class, key_id, label = group.key.identity
     if object_class not in (ObjectClass.PRIVATE, ObjectClass.PUBLIC):
         return False
-    fingerprints = set(map(public_value, (group.key, *group.public))) - {b""}
+    fingerprints = _fingerprints(group.key, group.public)
     certified = certified_fingerprint(certificate)
     if certified and fingerprints:
         return certified in fingerprints

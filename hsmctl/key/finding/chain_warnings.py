@@ -1,0 +1,139 @@
+"""Names the keys whose certificates or issuers a deletion, a renaming or a copy takes or leaves behind.
+
+No command that is suggested here acts on a key. `selected` are the objects of the plan, and `objects` must have all
+certificates of the token.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import datetime
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.key.finding.stored_chains import StoredChains
+from hsmctl.token.rules.key import Key, ObjectClass, text
+from hsmctl.token.rules.pkcs11_uri import exact_uris
+from hsmctl.token.rules.stored_certificate import is_ca_certificate
+from hsmctl.token.rules.whole_key import WholeKey, certificates_left, private_keys, retired_certificates, whole_keys
+
+
+def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
+    """Yield what the keys that stay would lose, and the issuers that nothing needs any more."""
+    deleted = {key for key in selected if key.is_certificate}
+    retired = [*(key for key in selected if key.is_certificate), *retired_certificates(selected, objects)]
+    if not retired:
+        return
+    chains = StoredChains(objects)
+    chosen = set(selected)
+    for whole in private_keys(objects):
+        if whole.key not in chosen and (warning := _lost_certificate_warning(whole, deleted, chains)):
+            yield warning
+    holders = _holders(objects)
+    losses: dict[tuple[Key, ...], list[Key]] = {}
+    for certificate in _in_use(chains.issued_by(deleted), retired, holders):
+        if lost := chains.lost_issuers(certificate, deleted, now):
+            losses.setdefault(tuple(lost), []).append(certificate)
+    for issuers, certificates in losses.items():
+        yield (
+            f"this breaks the chain of {_owners(certificates, holders)}, which Java and jarsigner need; to keep it, "
+            f"leave out {_issuers(issuers)}"
+        )
+    unused = [issuer for issuer in chains.issuers(retired) if issuer not in deleted and issuer not in holders]
+    if unused:
+        needed = chains.issuers(set(objects).difference(unused, retired))
+        unused = [issuer for issuer in unused if issuer not in needed]
+    if unused:
+        owners = _owners((key for key in chains.issued_by(unused) if key in retired), holders)
+        yield f"this leaves {_issuers(unused)} of {owners}, which no other stored certificate needs; run: " + Command(
+            "key delete", *map(exact_uris(objects), unused), cluster=SAME_CLUSTER
+        )
+
+
+def renaming_warnings(selected: Sequence[Key], objects: Sequence[Key], label: bytes) -> Iterator[str]:
+    """Yield the keys that need a renamed issuer, and the issuers that keep a renamed key's name in their labels."""
+    renamed = [key for key in selected if key.is_certificate and key.identity.label != label]
+    chains = StoredChains(objects)
+    holders = _holders(objects)
+    if below := _in_use(chains.issued_by(renamed), renamed, holders):
+        yield (
+            f"{renamed[0].title} is an issuer of {_owners(below, holders)}; Java finds it by its subject, but a "
+            "program that uses its label loses the chain"
+        )
+    uri_for = exact_uris(objects)
+    for whole in private_keys(objects):
+        for named in {whole.key, *whole.aliases}.intersection(selected):
+            pattern = re.compile(re.escape(named.identity.label) + rb"(-ca-\d+)")
+            for issuer in chains.issuers(whole.certificates) if named.identity.label != label else ():
+                if numbered := pattern.fullmatch(issuer.identity.label):
+                    rename = Command("key rename", uri_for(issuer), text(label + numbered[1]), cluster=SAME_CLUSTER)
+                    yield f"{_issuers([issuer])} of {named.title} keeps its label; to include it, run: " + rename
+
+
+def copy_warnings(
+    selected: Sequence[Key], objects: Sequence[Key], on_target: Sequence[Key], command: Callable[..., str]
+) -> Iterator[str]:
+    """Yield the issuers that the target will lack, under whatever label; `command` copies objects by their URIs."""
+    certificates = [*(key for key in selected if key.is_certificate), *certificates_left(selected, objects)]
+    if not certificates:
+        return
+    chains = StoredChains(objects)
+    present = {key.material for key in (*selected, *on_target) if key.is_certificate}
+    missing = {issuer.material: issuer for issuer in chains.issuers(certificates) if issuer.material not in present}
+    if issuers := list(missing.values()):
+        owners = _owners((key for key in chains.issued_by(issuers) if key in certificates), _holders(objects))
+        yield (
+            f"the copy lacks {_issuers(issuers)} of {owners}, which Java and jarsigner need; run: "
+            + command(*map(exact_uris(objects), issuers))
+        )
+
+
+def _lost_certificate_warning(whole: WholeKey, deleted: set[Key], chains: StoredChains) -> str:
+    """Say that a key loses its alias, its last certificate or its newest one; empty after a renewal."""
+    lost = deleted.intersection(whole.certificates)
+    if not lost:
+        return ""
+    remaining = [certificate for certificate in whole.certificates if certificate not in deleted]
+    key = f"the private key {whole.name}"
+    if whole.aliases and deleted.issuperset(whole.aliases):
+        loss = "its alias" if remaining else "its certificate and its alias"
+        return f"{key} stays, but loses {loss}; its name is then {whole.key.title}"
+    if not remaining:
+        return f"{key} stays, but loses its only certificate"
+    if any(all(chains.is_older(other, certificate) for other in remaining) for certificate in lost):
+        return f"{key} loses its newest certificate, and keeps only {_all_names(other.title for other in remaining)}"
+    return ""
+
+
+def _holders(objects: Sequence[Key]) -> dict[Key, list[WholeKey]]:
+    """Return the keys of each certificate that has any; of another crypto user's key only the public half is seen."""
+    holders: dict[Key, list[WholeKey]] = {}
+    for whole in whole_keys(objects):
+        for certificate in whole.certificates:
+            holders.setdefault(certificate, []).append(whole)
+    return holders
+
+
+def _in_use(certificates: Sequence[Key], changed: Sequence[Key], holders: dict[Key, list[WholeKey]]) -> list[Key]:
+    """Leave out the `changed` certificates, and those of CAs that are stored only as issuers."""
+    return [key for key in certificates if key not in changed and (key in holders or not is_ca_certificate(key))]
+
+
+def _owners(certificates: Iterable[Key], holders: dict[Key, list[WholeKey]]) -> str:
+    """Name the private key of each certificate, or the certificate itself if the user sees none."""
+    names = []
+    for certificate in certificates:
+        keys = [
+            whole for whole in holders.get(certificate, ()) if whole.key.identity.object_class is ObjectClass.PRIVATE
+        ]
+        names += [whole.name for whole in keys] or [certificate.title]
+    return _all_names(names)
+
+
+def _issuers(issuers: Sequence[Key]) -> str:
+    noun = "issuers" if len(issuers) > 1 else "issuer"
+    return f"the {noun} {_all_names(issuer.title for issuer in issuers)}"
+
+
+def _all_names(names: Iterable[str]) -> str:
+    return ", ".join(sorted(set(names)))

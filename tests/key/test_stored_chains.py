@@ -1,0 +1,190 @@
+"""What deleting, renaming, copying and exporting say about the certificates and issuers of keys."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from support.key.key_sites import token_site
+from support.key.outside_ca import OutsideCa, as_pem
+
+from hsmctl.base.errors import ExitCode
+
+ISSUER = "'pkcs11:object=first-ca-1;type=cert'"
+
+
+@pytest.fixture
+def site(tmp_path):
+    with token_site(tmp_path) as site:
+        yield site
+
+
+@pytest.fixture
+def ca(site):
+    """The CA of the keys `first` and `second`. It is stored as first-ca-1, and its root as first-ca-2."""
+    ca = OutsideCa("Issuing", OutsideCa("Root"))
+    for name in ("first", "second"):
+        site.plant("ec", name)
+        certify(site, ca, name)
+    return ca
+
+
+def certify(site, ca, name, options="", days=400):
+    Path("chain.pem").write_bytes(as_pem(ca.issue(name, site.key(f"export {name}").out, days)))
+    site.key(f"cert import chain.pem --key {name} --chain {options}")
+
+
+def store_ca(site, ca, label):
+    Path("ca.pem").write_bytes(as_pem(ca.chain[:1]))
+    site.key(f"cert import ca.pem --label {label}")
+
+
+def warnings(site, line):
+    found = json.loads(site.key(f"{line} --dry-run -o json").out)["data"]["warnings"]
+    return "\n".join(warning for warning in found if "no backup" not in warning)
+
+
+def paste(site, text):
+    (command,) = re.findall(r"hsmctl key (.*)", text)
+    return site.key(command)
+
+
+def labels(site, on=""):
+    return sorted(row["label"] for row in site.rows(on) if row["object_class"] == "certificate")
+
+
+@pytest.mark.usefixtures("ca")
+@pytest.mark.parametrize(
+    ("line", "says"),
+    [
+        ("delete --filter first* --now test", "breaks the chain of second,"),
+        (f"delete {ISSUER}", "breaks the chain of first, second,"),
+        ("delete first-ca-2", "breaks the chain of first, second,"),
+        (f"rename {ISSUER} issuing", "first-ca-1 is an issuer of first, second;"),
+        ("rename first shop --pair", "the issuer first-ca-2 of first keeps its label"),
+        ("copy second", "lacks the issuers first-ca-1, first-ca-2 of second,"),
+        ("delete 'pkcs11:object=first;type=cert'", "the private key first stays, but loses its only certificate"),
+    ],
+)
+def test_a_plan_names_the_keys_that_it_affects(site, line, says):
+    assert says in warnings(site, line)
+
+
+def test_every_affected_key_is_named(site, ca):
+    for name in "abcd":
+        site.plant("ec", name)
+        certify(site, ca, name, f"--label certificate-{name}")
+    assert "chain of a, b, c, d, first, second," in warnings(site, f"delete {ISSUER}")
+
+
+@pytest.mark.parametrize(("days", "breaks"), [(4000, False), (-1, True)])
+def test_a_valid_certificate_of_the_same_ca_keeps_the_chain(site, ca, days, breaks):
+    ca.renew(days)
+    store_ca(site, ca, "renewed")
+    assert ("breaks the chain" in warnings(site, f"delete {ISSUER}")) is breaks
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_ca_with_the_same_name_and_another_key_is_no_issuer(site):
+    store_ca(site, OutsideCa("Issuing", OutsideCa("Root")), "namesake")
+    assert not warnings(site, "delete namesake")
+    assert "breaks the chain" in warnings(site, f"delete {ISSUER}")
+
+
+@pytest.mark.usefixtures("ca")
+def test_issuers_are_offered_for_deletion_with_their_last_certificate(site):
+    assert "-ca-" not in warnings(site, "delete first --pair --now test")
+    site.key("delete 'pkcs11:object=first;type=cert'")
+    said = warnings(site, "delete 'pkcs11:object=second;type=cert'")
+    site.key("delete 'pkcs11:object=second;type=cert'")
+    paste(site, said)
+    assert labels(site) == []
+
+
+def test_the_certificate_of_a_ca_on_the_token_is_not_offered_for_deletion(site):
+    for line in (
+        "generate ec --label root",
+        "selfsign root --subject CN=Root --ca --out root.pem",
+        "cert import root.pem --label anchor",
+        "generate ec --label web",
+        "csr web --subject CN=web.test --out web.csr",
+        "issue root web.csr --out web.pem",
+        "cert import web.pem --key web",
+    ):
+        site.key(line)
+    assert "anchor" not in warnings(site, "delete web --pair --now test")
+    assert not warnings(site, "copy anchor")
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_copy_needs_no_issuer_that_the_target_has_under_another_label(site):
+    paste(site, warnings(site, "copy first").splitlines()[-1])
+    site.key("rename first-ca-1 issuing", on="beta")
+    assert "issuer" not in warnings(site, "copy second")
+
+
+def test_a_renewal_has_no_warning(site, ca):
+    rename = "rename 'pkcs11:object=first;type=cert' old"
+    assert not warnings(site, rename)
+    site.key(rename)
+    certify(site, ca, "first")
+    assert not warnings(site, "delete old")
+
+
+def test_deleting_the_newer_certificate_is_announced(site, ca):
+    certify(site, ca, "first", "--label new", days=800)
+    assert "first loses its newest certificate" in warnings(site, "delete new")
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_certificate_that_a_copy_of_the_key_needs_is_not_offered(site):
+    site.key("generate aes --label kek --for kek")
+    site.key("wrap first --by kek --out wrapped")
+    site.key("unwrap wrapped --by kek --kind ec --label twin --for sign --id 7f")
+    site.key("export first --out first.pub")
+    site.key("import first.pub --label twin --id 7f")
+    assert "certificate" not in warnings(site, "delete twin --pair --now test")
+
+
+@pytest.mark.parametrize("kind", ["rsa", "ec"])
+def test_a_certificate_without_the_label_and_id_of_its_key_is_still_its_own(site, kind):
+    site.plant(kind, "web")
+    site.key("selfsign web --subject CN=web --out web.crt")
+    site.key("cert import web.crt --label loose")
+    site.key("set loose id=7f")
+    assert "the certificate loose stays" in warnings(site, "delete web --pair --now test")
+    assert "the certificate loose stays" in warnings(site, "copy web")
+    assert "object=loose" in site.key("show web -o json").out
+    assert '"has_private": true' in site.key("cert list -o json").out
+
+
+@pytest.mark.parametrize("kind", ["rsa", "ec"])
+@pytest.mark.parametrize("halves", [("web", "web"), ("web", "web-pub"), ("web-priv", "web")])
+def test_the_certificate_of_another_key_is_not_exported_by_a_shared_label(site, kind, halves):
+    site.plant("ec", "foreign")
+    site.key("selfsign foreign --subject CN=foreign --out foreign.crt")
+    site.key("cert import foreign.crt --label web")
+    site.plant(kind, *halves)
+    refusal = site.key("cert export web", (ExitCode.CONFLICT,)).err
+    assert paste(site, refusal).out == Path("foreign.crt").read_text()
+    site.key("selfsign web --subject CN=web --out own.crt")
+    site.key("cert import own.crt --label own")
+    assert site.key("cert export web").out == Path("own.crt").read_text()
+
+
+def test_a_renamed_alias_keeps_its_id_until_the_printed_command_is_run(site):
+    site.plant_as("keytool", "ec", "jars")
+    site.key(f"set jars id={b'jars'.hex()}")
+    said = warnings(site, "rename jars retired")
+    site.key("rename jars retired")
+    assert {row["key_id"] for row in site.rows()} == {b"jars".hex()}
+    paste(site, said)
+    assert b"jars".hex() not in {row["key_id"] for row in site.rows()}
+    site.key("export retired")
+    assert not warnings(site, "rename retired older")
+
+
+def test_a_label_for_a_key_of_keytool_ends_its_alias(site):
+    site.plant_as("keytool", "ec", "jars")
+    (key_id,) = {row["key_id"] for row in site.rows()}
+    assert "no longer finds it by the alias jars" in warnings(site, f"rename 'id:{key_id}' releases")
