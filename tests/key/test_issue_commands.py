@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -63,6 +64,9 @@ def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(wo
         ("issuing web.csr --days 200", ExitCode.CONFLICT, "the CA certificate expires on"),
         ("issuing web.csr --for ca", ExitCode.CONFLICT, "path length is 0"),
         ("issuing web.csr --path-length 1", ExitCode.USAGE, "only for CA"),
+        ("issuing web.csr --policy-oid gold", ExitCode.USAGE, "not an OID"),
+        ("issuing web.csr --policy-oid 1.2.3=cps", ExitCode.USAGE, "invalid URL"),
+        ("issuing web.csr --ocsp-url ocsp.test", ExitCode.USAGE, "invalid URL"),
         ("issuing web.csr --ca-cert root.pem", ExitCode.CONFLICT, "does not match issuing"),
         ("issuing web.csr --out root.pem", ExitCode.CONFLICT, "the file exists"),
         ("web web.csr --ca-cert self.pem", ExitCode.CONFLICT, "not a CA certificate"),
@@ -102,7 +106,14 @@ def test_a_stored_certificate_serves_both_tls_uses(world, purpose):
         ("extendedKeyUsage=serverAuth,timeStamping", "", "timeStamping, which hsmctl does not issue"),
         ("keyUsage=digitalSignature,nonRepudiation", "", "nonRepudiation, which hsmctl does not issue"),
         ("tlsfeature=status_request", "", "tlsfeature, which hsmctl does not issue"),
-        ("basicConstraints=CA:TRUE", "", "--for ca"),
+        ("basicConstraints=CA:TRUE", "", "this CA does not permit --for ca"),
+        ("extendedKeyUsage=clientAuth", "--for client --for server", "lacks serverAuth, which the certificate permits"),
+        ("keyUsage=nonRepudiation", "", "lacks digitalSignature, which the certificate permits"),
+        ("keyUsage=digitalSignature,keyCertSign", "", "keyCertSign, which only --for ca gives"),
+        ("subjectAltName=DNS:a.test", "--host b.test", "a.test; to keep them, omit --host"),
+        ("crlDistributionPoints=URI:http://a/1", "--crl-url http://a/2", "crlDistributionPoints, which was changed"),
+        ("crlDistributionPoints=URI:http://a/1,DNS:a", "--crl-url http://a/1", "more than OIDs and URLs"),
+        ("1.2.3.4=ASN1:NULL", "", "1.2.3.4, which hsmctl does not issue"),
     ],
 )
 def test_a_warning_names_what_was_left_out(world, extension, options, says):
@@ -111,7 +122,13 @@ def test_a_warning_names_what_was_left_out(world, extension, options, says):
 
 
 def test_a_request_that_gets_what_it_asks_for_has_no_warning(world):
-    request_with("usual", "extendedKeyUsage=serverAuth,clientAuth", "keyUsage=digitalSignature,keyEncipherment")
+    request_with(
+        "usual",
+        "extendedKeyUsage=critical,serverAuth,clientAuth",
+        "keyUsage=digitalSignature,keyEncipherment,dataEncipherment,keyAgreement",
+        "basicConstraints=CA:FALSE",
+        "subjectKeyIdentifier=0a01",
+    )
     assert not warnings_of(world, "issue issuing usual.csr --days 9 --for server --for client")
 
 
@@ -120,8 +137,66 @@ def test_a_request_for_code_signing_without_a_host_is_told_its_option(world):
     world.key("issue issuing code.csr", ExitCode.USAGE, "give --for code-signing")
 
 
-def test_a_ca_has_no_other_purpose(world):
-    world.key("issue root issuing.csr --ca-cert root.pem --for ca --for server", ExitCode.USAGE, "no other purpose")
+@pytest.mark.parametrize(
+    ("extensions", "options"),
+    [
+        (["basicConstraints=CA:TRUE,pathlen:2"], "--for ca"),
+        (["basicConstraints=CA:TRUE,pathlen:2", "extendedKeyUsage=serverAuth"], ""),
+        (["basicConstraints=CA:TRUE,pathlen:0", "extendedKeyUsage=codeSigning,clientAuth"], "--for ca"),
+        (["extendedKeyUsage=codeSigning"], "--for ca"),
+        (["2.5.29.32=DER:300c300406022a03300406022a04"], ""),  # the policies 1.2.3 and 1.2.4
+        (["crlDistributionPoints=URI:http://a.test/1.crl,URI:http://b.test/1.crl"], ""),
+        (["authorityInfoAccess=caIssuers;URI:http://a.test/ca.cer,OCSP;URI:http://a.test/?a&b"], ""),
+    ],
+)
+def test_the_options_of_the_warnings_keep_what_was_requested(world, extensions, options):
+    request_with("limited", *extensions)
+    line = "issue root limited.csr --ca-cert root.pem"
+    advice = re.findall(r"issue it with (.*)", warnings_of(world, f"{line} {options}"))
+    assert advice
+    assert not warnings_of(world, f"{line} {options} {' '.join(advice)}")
+
+
+@pytest.mark.parametrize(
+    ("extension", "says"),
+    [
+        ("basicConstraints=CA:TRUE", "no limit on the path length, but the certificate has 0"),
+        ("basicConstraints=CA:FALSE", "omit --for ca"),
+        ("extendedKeyUsage=timeStamping", "limits the CA to timeStamping, but the certificate has no such limit"),
+        ("nameConstraints=permitted;DNS:test", "nameConstraints, which hsmctl does not issue"),
+    ],
+)
+def test_a_warning_names_what_a_ca_gets_instead(world, extension, says):
+    request_with("middle", extension)
+    assert says in warnings_of(world, "issue root middle.csr --ca-cert root.pem --for ca")
+
+
+def test_a_limited_ca_issues_only_for_its_purposes(world):
+    line = "issue root issuing.csr --ca-cert root.pem --for client --for ca --out clients.pem"
+    world.key(line, says="ca certificate, limited to client")
+    world.key("issue issuing web.csr --ca-cert clients.pem", ExitCode.CONFLICT, "does not permit server")
+    world.key("issue issuing web.csr --ca-cert clients.pem --for client --out client-only.pem")
+    openssl("verify -x509_strict -CAfile root.pem -untrusted clients.pem -purpose sslclient client-only.pem")
+
+
+@pytest.mark.parametrize(
+    ("option", "shown"),
+    [
+        ("--policy-oid 1.2.3 --policy-oid 1.2.3=https://a.test/cps", "Policy: 1.2.3 CPS: https://a.test/cps X509v3"),
+        ("--crl-url http://a.test/ca.crl", "Full Name: URI:http://a.test/ca.crl"),
+        ("--ocsp-url http://a.test/ocsp", "OCSP - URI:http://a.test/ocsp"),
+        ("--issuer-url http://a.test/ca.cer", "CA Issuers - URI:http://a.test/ca.cer"),
+    ],
+)
+def test_a_certificate_takes_policies_and_addresses(world, option, shown):
+    certificate = world.made(f"issue issuing web.csr {option} --crl-url http://a.test/ca.crl")
+    assert shown in " ".join(tool(Path.cwd(), "openssl", "x509", "-text", stdin=certificate).decode().split())
+
+
+def test_a_root_takes_a_path_length(world):
+    world.key("selfsign root --subject CN=Root --path-length 0", ExitCode.USAGE, "only for CA")
+    world.key("selfsign root --subject CN=Root --ca --path-length 0 --out flat.pem")
+    world.key("issue root issuing.csr --ca-cert flat.pem --for ca", ExitCode.CONFLICT, "path length is 0")
 
 
 def test_an_issuer_that_expires_earlier_is_named_from_a_file_and_from_the_token(world):

@@ -40,6 +40,7 @@ from hsmctl.key.creating.importing import KeyImportExport
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.issuing import LONGEST_PATH
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
@@ -150,6 +151,12 @@ def request_certificate(
     "--days", type=click.IntRange(1, 36_500), default=365, show_default=True, help="Days until the certificate expires."
 )
 @click.option("--ca", is_flag=True, help="Make a certificate authority (CA) certificate.")
+@click.option(
+    "--path-length",
+    cls=Rare,
+    type=click.IntRange(0, LONGEST_PATH),
+    help="Levels of CAs allowed below the CA. Default: no limit.",
+)
 @with_token_options
 def sign_own_certificate(
     session: Session,
@@ -159,13 +166,23 @@ def sign_own_certificate(
     digest: str,
     out: Path | None,
     days: int,
+    path_length: int | None,
     *,
     ca: bool,
 ) -> int:
     """Create a self-signed certificate for a key in a cluster or token."""
+    if path_length is not None and not ca:
+        raise UsageError("--path-length", "it is only for CA certificates", "omit it, or add --ca")
     name = choice.key_name(key)
     pem = session.connection.use(KeyCertificates).create_self_signed(
-        choice.single_token(name.uri), name, subject, digest, days, ca=ca, seconds=choice.seconds
+        choice.single_token(name.uri),
+        name,
+        subject,
+        digest,
+        days,
+        ca=ca,
+        path_length=path_length,
+        seconds=choice.seconds,
     )
     if is_signed_with_eddsa(pem):
         warn_if_typed(session, ("digest",), "with eddsa")

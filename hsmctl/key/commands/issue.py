@@ -23,7 +23,7 @@ from hsmctl.key.commands.file_output import out_option, write_or_return
 from hsmctl.key.commands.token_options import TokenChoice, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.io.certificates import is_signed_with_eddsa
-from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile
+from hsmctl.key.rules.issuing import LONGEST_PATH, CertificateOrder, CertificateProfile
 from hsmctl.key.using.certificate_issuer import CertificateIssuer
 from hsmctl.token.rules.key import text
 from hsmctl.token.rules.key_data import CertificateFacts
@@ -50,7 +50,7 @@ class CertificateWritten:
 @verb(
     "issue",
     "hsmctl key issue root-2027 tls.csr --ca-cert root.pem --days 90 --out tls.pem",
-    "hsmctl key issue root-2027 issuing.csr --for ca --out issuing.pem",
+    "hsmctl key issue root-2027 issuing.csr --for ca --for code-signing --out issuing.pem",
     "hsmctl key issue issuing-2027 node.csr --for server --for client --out node.pem",
     "hsmctl key issue issuing-2027 tls.csr --host www.example.com --chain --out fullchain.pem",
     rare=True,
@@ -62,7 +62,7 @@ class CertificateWritten:
     "purposes",
     type=click.Choice([profile.value for profile in CertificateProfile]),
     multiple=True,
-    help="Purpose: TLS server, TLS client, code signing, or a CA. Can be repeated. Default: server.",
+    help="Purpose: TLS server, TLS client, code signing, or a CA, which the others then limit. Default: server.",
 )
 @click.option(
     "--ca-cert",
@@ -81,9 +81,26 @@ class CertificateWritten:
 @click.option(
     "--path-length",
     cls=Rare,
-    type=click.IntRange(0, 255),
+    type=click.IntRange(0, LONGEST_PATH),
     default=0,
     help="Levels of CAs allowed below a new CA. Default: 0.",
+)
+@click.option(
+    "--policy-oid",
+    "policies",
+    cls=Rare,
+    multiple=True,
+    metavar="OID[=URL]",
+    help="Certificate policy, and the address of its text. Can be repeated.",
+)
+@click.option(
+    "--crl-url", "crl_urls", cls=Rare, multiple=True, metavar="URL", help="Address of the CA's revocation list."
+)
+@click.option(
+    "--ocsp-url", "ocsp_urls", cls=Rare, multiple=True, metavar="URL", help="Address of the CA's OCSP responder."
+)
+@click.option(
+    "--issuer-url", "issuer_urls", cls=Rare, multiple=True, metavar="URL", help="Address of the CA's certificate."
 )
 @click.option(
     "--hash",
@@ -106,6 +123,10 @@ def issue_certificate(
     subject: str,
     hosts: tuple[str, ...],
     path_length: int,
+    policies: tuple[str, ...],
+    crl_urls: tuple[str, ...],
+    ocsp_urls: tuple[str, ...],
+    issuer_urls: tuple[str, ...],
     digest: str | None,
     out: Path | None,
     *,
@@ -113,14 +134,24 @@ def issue_certificate(
 ) -> int:
     """Issue the certificate for a signing request (CSR) with a CA key in a cluster or token.
 
-    Only the public key, the subject and the alternative names are taken from the request; --for decides what the
-    certificate permits, and a warning names what was left out. It never expires after its CA, and it is recorded in the
-    journal.
+    Only the public key, the subject and the alternative names are taken from the request. The options decide the rest,
+    and a warning names each extension that was left out or changed. --for and the addresses can be repeated. The
+    certificate never expires after its CA, and it is recorded in the journal.
     """
     name = choice.key_name(key)
-    profiles = tuple(map(CertificateProfile, dict.fromkeys(purposes))) or (CertificateProfile.SERVER,)
+    ca_first = sorted(dict.fromkeys(purposes), key=lambda purpose: purpose != CertificateProfile.CA)
+    profiles = tuple(map(CertificateProfile, ca_first)) or (CertificateProfile.SERVER,)
     order = CertificateOrder(
-        purposes=profiles, days=days, subject=subject, hosts=hosts, path_length=path_length, hash=digest or ""
+        purposes=profiles,
+        days=days,
+        subject=subject,
+        hosts=hosts,
+        path_length=path_length,
+        hash=digest or "",
+        policies=policies,
+        crl_urls=crl_urls,
+        ocsp_urls=ocsp_urls,
+        issuer_urls=issuer_urls,
     )
     request = read_all(csr, "request", choice.seconds, is_x509=True)
     ca_file = b""
@@ -168,8 +199,10 @@ def _issued_lines(written: CertificateWritten, _: Page) -> list[str]:
         "issuer": facts.issuer,
         "serial": facts.serial,
     }
-    purposes = " and ".join(written.purposes)
-    title = f"{Mark.REPORTED.glyph} {written.written_to}: {purposes} certificate, valid until {facts.not_after[:10]}"
+    kind = f"{' and '.join(written.purposes)} certificate"
+    if written.profile is CertificateProfile.CA and written.purposes[1:]:
+        kind = f"ca certificate, limited to {' and '.join(written.purposes[1:])}"
+    title = f"{Mark.REPORTED.glyph} {written.written_to}: {kind}, valid until {facts.not_after[:10]}"
     return [title, *details([(name, text(value.encode())) for name, value in fields.items() if value])]
 
 

@@ -60,6 +60,11 @@ def name_text(name: x509.GeneralName) -> str:
             return str(name.value)
 
 
+def is_uri(text: str) -> bool:
+    """Return whether a certificate can hold this text as a URI."""
+    return bool(_URI.fullmatch(text))
+
+
 def _other_name_value(der: bytes) -> str:
     """Return the text of an ASN.1 string, and any other value in hex."""
     with suppress(ValueError):
@@ -108,7 +113,7 @@ def _parse_host(text: str) -> x509.GeneralName:
 
 
 def _parse_uri(text: str) -> x509.GeneralName:
-    if not _URI.fullmatch(text):
+    if not is_uri(text):
         why = "it needs a scheme, and only ASCII characters without blanks"
         raise UsageError(f"invalid URI {text}", why, "write it like spiffe://example.com/web")
     return x509.UniformResourceIdentifier(text)

@@ -142,7 +142,15 @@ def signing_request(public: bytes, subject: CertificateSubject, sign: Sign, hash
 
 
 def self_signed_certificate(
-    public: bytes, subject: CertificateSubject, sign: Sign, hash_name: str, now: datetime, days: int, *, ca: bool
+    public: bytes,
+    subject: CertificateSubject,
+    sign: Sign,
+    hash_name: str,
+    now: datetime,
+    days: int,
+    *,
+    ca: bool,
+    path_length: int | None = None,
 ) -> bytes:
     """Create a self-signed certificate that is valid for `days`, and return it as PEM."""
     key = key_on_token(public, sign)
@@ -152,7 +160,7 @@ def self_signed_certificate(
     builder = (
         new_certificate(name, key.public_key(), now, now + timedelta(days=days))
         .issuer_name(name)
-        .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+        .add_extension(x509.BasicConstraints(ca=ca, path_length=path_length), critical=True)
         .add_extension(key_usage(ca=ca), critical=True)
     )
     if names := alternative_names(subject.hosts, subject.uris, subject.emails):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from functools import partial
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -24,8 +25,9 @@ from hsmctl.key.io.certificates import certificate_facts, certified_key, extensi
 from hsmctl.key.io.chains import CertificateChain, is_root
 from hsmctl.key.io.constraints import constraint_violations
 from hsmctl.key.io.file_formats import Content, file_parts, wrong_content
+from hsmctl.key.io.ordered_extensions import ordered_extensions
 from hsmctl.key.io.public_keys import RSA_PSS_OID
-from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, omission_warnings, purpose_options, requested_purposes
+from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, RequestComparison, purpose_options, requested_purposes
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.key.rules.issuing import CertificateOrder, CertificateProfile, IssuedCertificate
@@ -45,6 +47,7 @@ class CheckedRequest:
             Conflict: The request's signature is not valid, or its key is too weak.
         """
         self._order = order
+        self._ordered_extensions = list(ordered_extensions(order))
         self._request = _read_request(data)
         _check_request(self._request)
         if order.subject:
@@ -74,9 +77,7 @@ class CheckedRequest:
         issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
         _check_issuer(issuer, self._order, now)
-        # For the path lengths of the CA's issuers: the CA is one level below them, and a new CA would be a second.
-        new_levels = 2 if self._order.is_for_ca else 1
-        if fault := authorities.fault(now, new_levels):
+        if fault := authorities.fault(now, _new_levels(self._order)):
             raise Conflict(
                 "the CA's certificate chain is not valid", fault, "give its current chain with --ca-cert FILE"
             )
@@ -100,11 +101,11 @@ class CheckedRequest:
         for value, critical in self._extensions():
             builder = builder.add_extension(value, critical)
         certificate = builder.sign(ca_signing_key, signature_hash(ca_signing_key, self._order.hash))
-        warnings = [
-            *_issuer_warnings(authorities, expiry),
-            *omission_warnings(self._request, certificate, self._order.purposes),
-        ]
-        if fault := authorities.fault(now, new_levels):
+        comparison = RequestComparison(
+            self._request, certificate, self._order, partial(self._permits, authorities, now)
+        )
+        warnings = [*_issuer_warnings(authorities, expiry), *comparison.warnings()]
+        if fault := authorities.fault(now, _new_levels(self._order)):
             warnings.append(f"clients refuse the CA's stored chain: {fault}")
         server_chain = [certificate]
         if not is_root(issuer):
@@ -118,6 +119,12 @@ class CheckedRequest:
             warnings=tuple(warnings),
             missing_issuer=authorities.missing_issuer,
         )
+
+    def _permits(self, authorities: CertificateChain, now: datetime, order: CertificateOrder) -> bool:
+        """Return whether the CAs would allow another order for this request."""
+        violations = constraint_violations(authorities.path, self._subject, self._names or (), order.purposes)
+        is_too_deep = _exceeded_path_length(authorities.path[0], order) is not None
+        return not (is_too_deep or any(violations) or authorities.fault(now, _new_levels(order)))
 
     def _alternative_names(self) -> x509.SubjectAlternativeName | None:
         """Return the alternative names from the order, or else from the request.
@@ -135,12 +142,12 @@ class CheckedRequest:
         except UsageError:
             hint = "--host www.example.com; or --for client, --for code-signing or --for ca"
             requested = requested_purposes(self._request)
-            if requested and CertificateProfile.SERVER not in requested:
+            if requested and requested[0] is not CertificateProfile.SERVER:
                 hint = f"for the purpose that the request asks for, give {purpose_options(requested)}"
             raise UsageError("cannot issue a server certificate", "the request names no host", hint) from None
 
     def _extensions(self) -> Iterator[tuple[x509.ExtensionType, bool]]:
-        """Yield the extensions that the purposes require, each with whether it is critical.
+        """Yield the extensions that the order requires, each with whether it is critical.
 
         Only a server's RSA key may also encrypt, for RSA key exchange in TLS. The alternative names are critical if the
         subject is empty, as RFC 5280 requires.
@@ -150,10 +157,24 @@ class CheckedRequest:
         path_length = self._order.path_length if ca else None
         yield x509.BasicConstraints(ca=ca, path_length=path_length), True
         yield key_usage(ca=ca, encrypts=encrypts), True
-        if not ca:
-            yield x509.ExtendedKeyUsage([PURPOSE_OIDS[purpose] for purpose in self._order.purposes]), False
+        if oids := [PURPOSE_OIDS[purpose] for purpose in self._order.purposes if purpose in PURPOSE_OIDS]:
+            yield x509.ExtendedKeyUsage(oids), False
         if self._names:
             yield self._names, not self._subject
+        for ordered in self._ordered_extensions:
+            yield ordered, False
+
+
+def _new_levels(order: CertificateOrder) -> int:
+    """Count for the path lengths of the CA's issuers: the CA is one level below them, and a new CA a second."""
+    return 2 if order.is_for_ca else 1
+
+
+def _exceeded_path_length(issuer: x509.Certificate, order: CertificateOrder) -> int | None:
+    """Return the issuer's path length if it leaves no room for the ordered CA."""
+    constraints = extension(issuer, x509.BasicConstraints)
+    levels = constraints.path_length if constraints else None
+    return levels if order.is_for_ca and levels is not None and order.path_length >= levels else None
 
 
 def _issuer_warnings(authorities: CertificateChain, end: datetime) -> Iterator[str]:
@@ -237,8 +258,7 @@ def _check_issuer(issuer: x509.Certificate, order: CertificateOrder, now: dateti
     if not issuer.not_valid_before_utc <= now < issuer.not_valid_after_utc:
         why = f"it is valid from {issuer.not_valid_before_utc:%Y-%m-%d} to {issuer.not_valid_after_utc:%Y-%m-%d}"
         raise Conflict(what, why, "give a valid one with --ca-cert FILE")
-    levels = constraints.path_length
-    if order.is_for_ca and levels is not None and order.path_length >= levels:
+    if (levels := _exceeded_path_length(issuer, order)) is not None:
         if levels:
             hint = f"--path-length {levels - 1}"
         else:

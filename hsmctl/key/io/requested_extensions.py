@@ -1,19 +1,23 @@
 """Compares the extensions that a certificate signing request asks for with those that `key issue` grants.
 
-hsmctl does not copy a request's extensions: the operator's --for options, called *purposes*, decide what a certificate
-permits. `issuing.py` uses this file to warn about what was left out, and to suggest the matching options.
+hsmctl does not copy a request's extensions: the operator's options decide what a certificate permits. `issuing.py` uses
+this file to warn about each extension that was left out or changed, and to suggest the options that keep it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, ExtensionOID
 
+from hsmctl.base.text_format import printable
+from hsmctl.key.io.alternative_names import name_text
 from hsmctl.key.io.certificates import extension, is_authority
-from hsmctl.key.rules.issuing import CertificateProfile
+from hsmctl.key.io.ordered_extensions import options_for
+from hsmctl.key.rules.issuing import LONGEST_PATH, CertificateOrder, CertificateProfile
 
 PURPOSE_OIDS = {
     CertificateProfile.SERVER: ExtendedKeyUsageOID.SERVER_AUTH,
@@ -31,6 +35,9 @@ _KEY_USAGES = {
 }
 """OpenSSL's names, by the attributes of `x509.KeyUsage`."""
 _OID_NAMES = {
+    ExtendedKeyUsageOID.SERVER_AUTH: "serverAuth",
+    ExtendedKeyUsageOID.CLIENT_AUTH: "clientAuth",
+    ExtendedKeyUsageOID.CODE_SIGNING: "codeSigning",
     ExtendedKeyUsageOID.EMAIL_PROTECTION: "emailProtection",
     ExtendedKeyUsageOID.TIME_STAMPING: "timeStamping",
     ExtendedKeyUsageOID.OCSP_SIGNING: "OCSPSigning",
@@ -39,17 +46,25 @@ _OID_NAMES = {
     ExtensionOID.CERTIFICATE_POLICIES: "certificatePolicies",
     ExtensionOID.CRL_DISTRIBUTION_POINTS: "crlDistributionPoints",
     ExtensionOID.AUTHORITY_INFORMATION_ACCESS: "authorityInfoAccess",
+    ExtensionOID.SUBJECT_INFORMATION_ACCESS: "subjectInfoAccess",
+    ExtensionOID.ISSUER_ALTERNATIVE_NAME: "issuerAltName",
     ExtensionOID.NAME_CONSTRAINTS: "nameConstraints",
+    ExtensionOID.POLICY_CONSTRAINTS: "policyConstraints",
+    ExtensionOID.POLICY_MAPPINGS: "policyMappings",
+    ExtensionOID.INHIBIT_ANY_POLICY: "inhibitAnyPolicy",
+    ExtensionOID.FRESHEST_CRL: "freshestCRL",
+    ExtensionOID.OCSP_NO_CHECK: "noCheck",
     ExtensionOID.TLS_FEATURE: "tlsfeature",
+    x509.ObjectIdentifier("2.16.840.1.113730.1.1"): "nsCertType",
+    x509.ObjectIdentifier("2.16.840.1.113730.1.13"): "nsComment",
 }
 
 
 def requested_purposes(request: x509.CertificateSigningRequest) -> list[CertificateProfile]:
     """Return the purposes of a request that `--for` can give."""
-    if is_authority(request):
-        return [CertificateProfile.CA]
     requested_oids = extension(request, x509.ExtendedKeyUsage) or ()
-    return [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested_oids]
+    purposes = [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested_oids]
+    return [CertificateProfile.CA, *purposes] if is_authority(request) else purposes
 
 
 def purpose_options(purposes: Sequence[CertificateProfile]) -> str:
@@ -57,48 +72,130 @@ def purpose_options(purposes: Sequence[CertificateProfile]) -> str:
     return " ".join(f"--for {purpose}" for purpose in purposes)
 
 
-def omission_warnings(
-    request: x509.CertificateSigningRequest, certificate: x509.Certificate, granted: Sequence[CertificateProfile]
-) -> Iterator[str]:
-    """Yield warnings about what a request asks for and its certificate lacks.
+@dataclass(frozen=True, slots=True)
+class RequestComparison:
+    """A request, and the certificate that `order` has given it."""
 
-    Args:
-        granted: The purposes with which the certificate was issued.
-    """
-    requested = requested_purposes(request)
-    dropped = [purpose for purpose in requested if purpose not in granted]
-    if dropped == [CertificateProfile.CA]:
-        yield f"the request asks for a CA certificate, but this is a {granted[0]} certificate; --for ca issues a CA's"
-    elif dropped:
-        yield (
-            f"the request asks for {' and '.join(dropped)} use, which was left out; "
-            f"to allow that, issue it with {purpose_options(requested)}"
-        )
-    omitted = list(_dropped_extensions(request, certificate))
-    if not dropped:  # key usages follow from the purposes
-        omitted += _dropped_key_usages(request, certificate)
-    if omitted:
-        yield f"the request asks for {', '.join(omitted)}, which hsmctl does not issue and left out"
+    request: x509.CertificateSigningRequest
+    certificate: x509.Certificate
+    order: CertificateOrder
+    permits: Callable[[CertificateOrder], bool]
+    """Whether the CA could also issue this other order."""
+
+    def warnings(self) -> Iterator[str]:
+        """Yield what differs. Key identifiers, criticality and usages that the key cannot have do not count."""
+        for requested in self.request.extensions:
+            match requested.value:
+                case x509.SubjectKeyIdentifier() | x509.AuthorityKeyIdentifier():
+                    continue
+                case x509.BasicConstraints() as constraints:
+                    yield from self._constraints(constraints)
+                case x509.ExtendedKeyUsage() as purposes:
+                    yield from self._purposes(purposes)
+                case x509.KeyUsage() as usage:
+                    yield from self._key_usage(usage)
+                case x509.SubjectAlternativeName() as names:
+                    yield from self._names(names)
+                case other:
+                    yield from self._other(other)
+
+    def _constraints(self, requested: x509.BasicConstraints) -> Iterator[str]:
+        levels = requested.path_length
+        if not requested.ca:
+            if self.order.is_for_ca:
+                yield "the request's basicConstraints exclude a CA, but this is a CA certificate; omit --for ca"
+        elif not self.order.is_for_ca:
+            asked = f"the request's basicConstraints ask for a CA, but this is a {self.order.purposes[0]} certificate"
+            yield asked + self._advice(requested_purposes(self.request), levels or 0)
+        elif levels != self.order.path_length:
+            asked = "no limit on the path length" if levels is None else f"the path length {levels}"
+            warning = (
+                f"the request's basicConstraints ask for {asked}, but the certificate has {self.order.path_length}"
+            )
+            if levels is None or levels > LONGEST_PATH:
+                yield f"{warning}; --path-length gives the levels of CAs below it"
+            else:
+                yield warning + self._advice((), levels)
+
+    def _purposes(self, requested: x509.ExtendedKeyUsage) -> Iterator[str]:
+        issued = extension(self.certificate, x509.ExtendedKeyUsage)
+        wanted = requested_purposes(self.request)
+        if self.order.is_for_ca and CertificateProfile.CA not in wanted:
+            wanted.insert(0, CertificateProfile.CA)
+        without_option = [oid for oid in requested if oid not in PURPOSE_OIDS.values()]
+        advice = self._advice(wanted) if len(without_option) < len(requested) else ""
+        asked = "the request's extendedKeyUsage"
+        if issued is None:
+            yield f"{asked} limits the CA to {_names_of(requested)}, but the certificate has no such limit{advice}"
+        elif dropped := [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested and oid not in issued]:
+            yield f"{asked} asks for {' and '.join(dropped)} use, which was left out{advice}"
+        elif added := [oid for oid in issued if oid not in requested]:
+            yield f"{asked} lacks {_names_of(added)}, which the certificate permits{advice}"
+        if without_option:
+            yield _not_issued(f"{asked} asks for {_names_of(without_option)}")
+
+    def _key_usage(self, usage: x509.KeyUsage) -> Iterator[str]:
+        key = self.request.public_key()
+        requested = _usages(usage)
+        issued = _usages(extension(self.certificate, x509.KeyUsage))
+        # Many templates ask for these whatever the key is.
+        impossible = set() if isinstance(key, rsa.RSAPublicKey) else {"keyEncipherment", "dataEncipherment"}
+        if not isinstance(key, ec.EllipticCurvePublicKey):
+            impossible |= {"keyAgreement", "encipherOnly", "decipherOnly"}
+        dropped = [name for name in requested if name not in (*issued, *impossible)]
+        givers = {}
+        if not self.order.is_for_ca:
+            givers[CertificateProfile.CA] = ("keyCertSign", "cRLSign")
+            givers[CertificateProfile.SERVER] = ("keyEncipherment",)
+        for purpose, usages in givers.items():
+            if names := [name for name in dropped if name in usages]:
+                dropped = [name for name in dropped if name not in usages]
+                yield f"the request's keyUsage asks for {', '.join(names)}, which only --for {purpose} gives"
+        if dropped:
+            yield _not_issued(f"the request's keyUsage asks for {', '.join(dropped)}")
+        if added := [name for name in issued if name not in requested]:
+            yield f"the request's keyUsage lacks {', '.join(added)}, which the certificate permits"
+
+    def _names(self, requested: x509.SubjectAlternativeName) -> Iterator[str]:
+        issued = extension(self.certificate, x509.SubjectAlternativeName) or ()
+        if set(requested) != set(issued):
+            names = printable(", ".join(map(name_text, requested)))
+            yield f"the request's subjectAltName has other names: {names}; to keep them, omit --host"
+
+    def _other(self, requested: x509.ExtensionType) -> Iterator[str]:
+        asked = f"the request asks for {_names_of([requested.oid])}"
+        issued = extension(self.certificate, type(requested)) if options_for(requested) else None
+        options = options_for(requested) - {None}
+        if not options:
+            yield _not_issued(asked)
+            return
+        if options != options_for(issued):
+            change = "which was left out" if issued is None else "which was changed"
+            yield f"{asked}, {change}; to keep it, issue it with {' '.join(sorted(map(str, options)))}"
+        if None in options_for(requested):
+            yield _not_issued(f"{asked} with more than OIDs and URLs")
+
+    def _advice(self, purposes: Sequence[CertificateProfile], path_length: int | None = None) -> str:
+        """Return the end of a warning: the options for these purposes and this path length, if the CA permits them."""
+        options = purpose_options(purposes)
+        if path_length is not None and path_length != self.order.path_length:
+            options += f" --path-length {path_length}"
+        levels = self.order.path_length if path_length is None else path_length
+        if not self.permits(replace(self.order, purposes=tuple(purposes) or self.order.purposes, path_length=levels)):
+            return f"; this CA does not permit {options.strip()}"
+        return f"; to keep it, issue it with {options.strip()}"
 
 
-def _dropped_extensions(request: x509.CertificateSigningRequest, certificate: x509.Certificate) -> Iterator[str]:
-    """Yield the names of the requested extensions and extended key usages that no option gives."""
-    requested_oids = [
-        *(extension(request, x509.ExtendedKeyUsage) or ()),
-        *(requested.oid for requested in request.extensions),
-    ]
-    known_oids = {*PURPOSE_OIDS.values(), ExtensionOID.EXTENDED_KEY_USAGE}
-    known_oids.update(issued.oid for issued in certificate.extensions)
-    for oid in requested_oids:
-        if oid not in known_oids:
-            yield _OID_NAMES.get(oid, oid.dotted_string)
+def _usages(usage: x509.KeyUsage | None) -> list[str]:
+    names = [name for attribute, name in _KEY_USAGES.items() if getattr(usage, attribute, False)]
+    if usage and usage.key_agreement:  # the last two can be read only then
+        names += ["encipherOnly"] * usage.encipher_only + ["decipherOnly"] * usage.decipher_only
+    return names
 
 
-def _dropped_key_usages(request: x509.CertificateSigningRequest, certificate: x509.Certificate) -> Iterator[str]:
-    requested = extension(request, x509.KeyUsage)
-    issued = extension(certificate, x509.KeyUsage)
-    for attribute, name in _KEY_USAGES.items():
-        # Many templates ask for keyEncipherment whatever the key is, but only RSA can do that.
-        is_possible = attribute != "key_encipherment" or isinstance(request.public_key(), rsa.RSAPublicKey)
-        if is_possible and requested and getattr(requested, attribute) and not getattr(issued, attribute):
-            yield name
+def _names_of(oids: Iterable[x509.ObjectIdentifier]) -> str:
+    return ", ".join(_OID_NAMES.get(oid, oid.dotted_string) for oid in oids)
+
+
+def _not_issued(asked: str) -> str:
+    return f"{asked}, which hsmctl does not issue and left out"

@@ -13,6 +13,9 @@ from enum import StrEnum
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.token.rules.key_data import CertificateFacts
 
+LONGEST_PATH = 255
+"""The highest path length that can be given to a CA."""
+
 
 class CertificateProfile(StrEnum):
     """A purpose of a certificate, as given with --for; it decides the key usages."""
@@ -28,6 +31,7 @@ class CertificateOrder:
     """The CA operator's choices for a certificate. The request supplies only its public key and names."""
 
     purposes: tuple[CertificateProfile, ...] = (CertificateProfile.SERVER,)
+    """Beside CA, the others limit what the new CA may issue."""
     days: int | None = None
     """The validity in days; None for 365, or 1,825 for a CA."""
     subject: str = ""
@@ -38,12 +42,16 @@ class CertificateOrder:
     """How many levels of CAs may follow a new CA."""
     hash: str = ""
     """Empty for the hash that fits the CA's key."""
+    policies: tuple[str, ...] = ()
+    """Each is an OID, or `OID=URL` with the address of the policy's text."""
+    crl_urls: tuple[str, ...] = ()
+    ocsp_urls: tuple[str, ...] = ()
+    issuer_urls: tuple[str, ...] = ()
+    """Where clients can fetch the certificate of the CA that signs."""
 
     def __post_init__(self) -> None:
         if self.path_length and not self.is_for_ca:
             raise UsageError("--path-length", "it is only for CA certificates", "omit it, or add --for ca")
-        if self.is_for_ca and len(self.purposes) > 1:
-            raise UsageError("--for ca", "a CA certificate has no other purpose", "omit the other --for")
 
     @property
     def is_for_ca(self) -> bool:
@@ -53,7 +61,7 @@ class CertificateOrder:
     @property
     def is_for_server(self) -> bool:
         """Whether the new certificate is a TLS server's, which needs a host name."""
-        return CertificateProfile.SERVER in self.purposes
+        return CertificateProfile.SERVER in self.purposes and not self.is_for_ca
 
     def expiry(self, now: datetime, ca_expiry: datetime) -> datetime:
         """Return when the certificate expires, which is never later than its CA.

@@ -90,6 +90,7 @@ class KeyCertificates(Service):
         days: int,
         *,
         ca: bool,
+        path_length: int | None = None,
         seconds: float,
     ) -> bytes:
         """Create a self-signed certificate in PEM format; `digest` names the hash algorithm.
@@ -100,7 +101,7 @@ class KeyCertificates(Service):
         def sign_certificate(replica: Replica, token: Token) -> bytes:
             private, public = _find_private_and_public(replica, token, name)
             return self_signed_certificate(
-                public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca
+                public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca, path_length=path_length
             )
 
         return self.connection.token_opener.change(replicas, seconds, sign_certificate)
