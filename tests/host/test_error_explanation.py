@@ -52,6 +52,19 @@ def test_an_error_of_the_java_provider_is_explained_once() -> None:
     assert (explained.source, "password" in explained.means) == ("java", True)
 
 
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("Attribute extractable cannot be set to the value true by the user for this operation", "only a new key"),
+        ("InvalidQuorumSignature", "registered key"),
+        ("Cluster 'cluster-a' already contains an HSM but has not yet been fully activated", "cluster activate"),
+    ],
+)
+def test_a_message_gets_advice_that_fits(text: str, advice: str) -> None:
+    (explained,) = explain(text)
+    assert advice in explained.next
+
+
 def test_a_log_line_with_two_things_in_it() -> None:
     line = "ERROR [1] Received error response code from Server. Response Code: 187; returning CKR_FUNCTION_FAILED"
     assert [each.source for each in explain(line)] == ["sdk log", "pkcs11"]
@@ -83,6 +96,8 @@ def test_numbers_and_names_are_one_to_one() -> None:
         ("at the same time: Reached max number of sessions in session pool: 1000", "sessions"),
         ("private java.security.KeyStoreSpi java.security.KeyStore.keyStoreSpi accessible: module", "Java 17"),
         ("NoSuchAlgorithmException: no such algorithm: ECDH for provider CloudHSM", "algorithm"),
+        ("java.lang.NoClassDefFoundError: com/cavium/provider/CaviumProvider", "SDK 3"),
+        ("UnsatisfiedLinkError: /tmp/a1/libcloudhsm_jce.so: failed to map segment from shared object", "temporary"),
     ],
 )
 def test_the_commonest_errors_of_the_java_provider_are_known(text: str, word: str) -> None:

@@ -24,10 +24,11 @@ _REPORTED_FOR_5_18 = "reported by users of SDK 5.18, mainly in github.com/Radium
 
 
 class MessageSource(StrEnum):
-    """Where a message appears: in cloudhsm-cli's output or in the SDK's log."""
+    """Where a message appears: in cloudhsm-cli's output, in the SDK's log, or in an answer of AWS."""
 
     CLI = "cloudhsm-cli"
     LOG = "sdk log"
+    AWS = "aws"
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,9 +174,26 @@ _CLI_MESSAGES = (
     KnownMessage(
         "cannot be set to the value true by the user",
         UsageError,
-        "the HSM sets this attribute itself for this kind of key",
-        "omit the attribute",
+        "the HSM decides this attribute for this kind of key, or it is false already and can never become true again",
+        "for a new key, omit the attribute; an existing key that is not extractable stays so, and only a new key helps",
         _REPORTED_FOR_5_18,
+    ),
+    KnownMessage(
+        "InvalidQuorumSignature",
+        Denied,
+        "an approval was not signed with the key that its approver has registered, or is for another quorum token",
+        "have the approvers sign again, each with the registered key: "
+        + Command("quorum sign", Blank("FILE"), cluster=None, options={"--user": Blank("NAME"), "--key": Blank("KEY")}),
+        REPORTED_BY_USERS,
+    ),
+    KnownMessage(
+        "has not yet been fully activated",
+        Conflict,
+        "a cluster gets its second HSM only after it is activated, and AWS can take minutes to notice that",
+        "if you have just activated it, wait until it is ACTIVE; otherwise: "
+        + Command("cluster activate", cluster=SAME_CLUSTER),
+        REPORTED_BY_USERS,
+        MessageSource.AWS,
     ),
     KnownMessage(
         "Quorum approval is required",

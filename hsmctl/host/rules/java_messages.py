@@ -139,4 +139,14 @@ JAVA_MESSAGES = (
         "install cloudhsm-jce, and add /opt/cloudhsm/java/* to the class path",
         "java-library-install_5",
     ),
+    JavaMessage(
+        ("ClassNotFoundException: com.cavium.", "NoClassDefFoundError: com/cavium/", "package com.cavium."),
+        "the program was written for Client SDK 3, whose classes SDK 5 does not have",
+        "port it to the provider CloudHsmProvider and the classes in com.amazonaws.cloudhsm.jce, or upgrade the product",
+    ),
+    JavaMessage(
+        ("libcloudhsm_jce.so: failed to map segment",),
+        "the provider unpacks its native library into Java's temporary folder, from which no code may run",
+        "start Java with -Djava.io.tmpdir=FOLDER, on a file system without noexec",
+    ),
 )
