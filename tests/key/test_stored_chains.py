@@ -123,6 +123,11 @@ def test_a_copy_needs_no_issuer_that_the_target_has_under_another_label(site):
     assert "issuer" not in warnings(site, "copy second")
 
 
+def test_an_issuer_is_offered_a_label_that_is_free(site, ca):
+    store_ca(site, ca, "shop-ca-1 --allow-duplicate")
+    assert " shop-ca-1 " not in warnings(site, "rename first shop --pair")
+
+
 def test_a_renewal_has_no_warning(site, ca):
     rename = "rename 'pkcs11:object=first;type=cert' old"
     assert not warnings(site, rename)

@@ -127,7 +127,7 @@ class KeyShown:
     joined_by: JoinedBy | None = None
     """How the two keys of the pair were matched."""
     certificates: tuple[str, ...] = ()
-    """The URIs of its certificates that share a label or an id with it."""
+    """The URIs of its certificates."""
     sharing: KeySharing | None = None
     """Null if it is unknown, or the token is not a cluster."""
     sharing_unknown: str | None = None

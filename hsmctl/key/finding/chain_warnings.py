@@ -9,9 +9,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from itertools import count
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.key.finding.stored_chains import StoredChains
+from hsmctl.key.rules.import_templates import issuer_label
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.stored_certificate import is_ca_certificate
@@ -61,12 +63,14 @@ def renaming_warnings(selected: Sequence[Key], objects: Sequence[Key], label: by
             "program that uses its label loses the chain"
         )
     uri_for = exact_uris(objects)
+    taken = {key.identity.label for key in objects}
+    free_labels = (free for number in count(1) if (free := issuer_label(label, number)) not in taken)
     for whole in private_keys(objects):
         for named in {whole.key, *whole.aliases}.intersection(selected):
-            pattern = re.compile(re.escape(named.identity.label) + rb"(-ca-\d+)")
+            pattern = re.compile(re.escape(named.identity.label) + rb"-ca-\d+")
             for issuer in chains.issuers(whole.certificates) if named.identity.label != label else ():
-                if numbered := pattern.fullmatch(issuer.identity.label):
-                    rename = Command("key rename", uri_for(issuer), text(label + numbered[1]), cluster=SAME_CLUSTER)
+                if pattern.fullmatch(issuer.identity.label):
+                    rename = Command("key rename", uri_for(issuer), text(next(free_labels)), cluster=SAME_CLUSTER)
                     yield f"{_issuers([issuer])} of {named.title} keeps its label; to include it, run: " + rename
 
 

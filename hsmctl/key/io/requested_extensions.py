@@ -143,7 +143,7 @@ class RequestComparison:
         if not isinstance(key, ec.EllipticCurvePublicKey):
             impossible |= {"keyAgreement", "encipherOnly", "decipherOnly"}
         dropped = [name for name in requested if name not in (*issued, *impossible)]
-        givers = {}
+        givers: dict[CertificateProfile, tuple[str, ...]] = {}
         if not self.order.is_for_ca:
             givers[CertificateProfile.CA] = ("keyCertSign", "cRLSign")
             givers[CertificateProfile.SERVER] = ("keyEncipherment",)
