@@ -28,7 +28,7 @@ from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
-from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.operation import Operation, OperationState, new_operation
 from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.change.rules.plan_summary import is_summarized, summarize_plan
@@ -42,6 +42,7 @@ from hsmctl.cli.change_view import (
     plan_view,
     short_plan_lines,
 )
+from hsmctl.cli.dry_run import with_opened_keys
 from hsmctl.cli.output import Format
 from hsmctl.cli.parameters import Rare
 from hsmctl.cli.progress_line import LINE
@@ -191,6 +192,7 @@ def run_change(
     plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected})
     plan = _add_settings_step_or_advice(session, options, plan)
     if options.dry_run:
+        plan = with_opened_keys(session, plan, new_operation("", plan), playbook)
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(plan_view(plan, session.out.runnable), plan_document(plan), region=plan.region, code=code)
     displayed_plan = plan if session.out.format is Format.WIDE else summarize_plan(plan)

@@ -714,7 +714,7 @@ class ClusterUp(Service):
                 fix="name a file that does not exist yet, to which the CA's certificate is written: "
                 + new_section(self.context, cluster).command({"customer_ca": FILE}),
             )
-        if needs_signature(cluster) and not self._signed_by(cluster):
+        if needs_signature(cluster):
             self.use(Initializations).check_may_sign(cluster, request.authority, request.identity, anchor)
 
     def _context_checks(self, cluster: Cluster) -> Iterator[Precondition]:

@@ -208,8 +208,8 @@ class Initializations(Service):
             raise Conflict(f"{cluster.cluster_id} is {cluster.state}", why, fix)
         anchor = self.use(NamedAuthorities).known_certificate(choice)
         first_hsm_steps: tuple[Step, ...] = ()
+        self.check_may_sign(cluster, choice, identity, anchor)
         if not cluster.hsms:
-            self.check_may_sign(cluster, choice, identity, anchor)
             zones = emptiest_zones(cluster, 1, avoided=self.use(HsmZones).doubts(cluster).avoided)
             first_hsm_steps = (*check_ca_steps(choice), *add_steps(cluster, zones))
         steps = (
@@ -237,18 +237,28 @@ class Initializations(Service):
         Raises:
             Conflict: the CA's certificate `anchor` breaks a rule of CloudHSM.
             UsageError: a new CA cannot be written, or there are no root certificates.
+            Denied: the root certificates are not those of the hardware.
         """
+        if not identity.skip:
+            self._check_hardware(cluster, identity)
+        if cluster.cluster_id and self._store.load(cluster.cluster_id).signed_sha256:
+            return
+        if choice.signed:
+            self._certificates.describe(self.use(NamedAuthorities).open(choice).sign(""))
         if anchor:
             check_not_hardware(anchor, cluster.certificates)
             self._certificates.check_anchor(anchor, self.clock.now())
         has_made_ca = cluster.cluster_id and self._store.document(cluster.cluster_id, NEW_CA)
         if choice.ca is CaKind.NEW and not has_made_ca:
             check_outputs((Path(choice.key), NEW_CA_KEY))
-        if not identity.skip:
-            verifier = self.use(HardwareRoots).verifier(identity)
-            if verifier is None:
-                raise UsageError("the hardware cannot be verified", "no root certificates", SET_HARDWARE_ROOTS)
-            verifier.check_roots()
+
+    def _check_hardware(self, cluster: Cluster, identity: HardwareCheck) -> None:
+        verifier = self.use(HardwareRoots).verifier(identity)
+        if verifier is None:
+            raise UsageError("the hardware cannot be verified", "no root certificates", SET_HARDWARE_ROOTS)
+        verifier.check_roots()
+        if cluster.certificates.csr:
+            verifier.verify(cluster.certificates)
 
     def certificate_proofs(self, cluster: Cluster, choice: CaChoice) -> Proofs:
         """Return a passed check that describes the certificate to submit, and warnings about its expiry.

@@ -32,6 +32,7 @@ from hsmctl.cli.change import (
     settle_settings,
 )
 from hsmctl.cli.change_view import CHANGE, PLAN, StepRow, plan_document, short_check_lines, step_document
+from hsmctl.cli.dry_run import with_opened_keys
 from hsmctl.cli.parameters import Completed, only_cluster_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, details, table
@@ -152,6 +153,7 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
     plan = replace(plan, preconditions=checks)
     session.out.cluster = open_operation.found.get("cluster_id") or session.out.cluster
     if options.dry_run:
+        plan = with_opened_keys(session, plan, open_operation, playbook)
         code = ExitCode.CONFLICT if plan.unmet else ExitCode.OK
         return session.show(PLAN, plan_document(plan), region=plan.region, code=code)
     connection.operations.close_if_impossible(open_operation.operation_id, checks)

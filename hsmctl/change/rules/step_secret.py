@@ -25,3 +25,7 @@ class StepSecret:
     """Whether the secret is being set. No login can then reveal a typing error, so it is asked for twice."""
     turn: int = 0
     """Orders the prompts of the command line, which scripts rely on: the admin's password and MFA key come last."""
+    key: str = ""
+    """The file or name of the private key that `read` opens, if it opens one. A dry run then calls it too."""
+    is_on_token: bool = False
+    """Whether that key is on a token, which a dry run leaves alone."""

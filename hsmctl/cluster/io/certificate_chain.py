@@ -63,6 +63,14 @@ def parse_certificate(name: str, pem: str | None) -> NamedCertificate:
         raise _verification_error(f"the {name} is not a PEM certificate") from error
 
 
+def parse_roots(name: str, files: Iterable[bytes]) -> list[NamedCertificate]:
+    """Return the certificates of the files, PEM or DER; raises UsageError if they hold none."""
+    roots = [NamedCertificate(name, certificate) for data in files for certificate in _parse_certificates(data)]
+    if not roots:
+        raise UsageError(f"the {name}", "the file holds no certificate", "give the root certificate as PEM or DER")
+    return roots
+
+
 def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) -> NamedCertificate:
     """Return the root certificate that issued a hardware certificate; the files can hold several, as PEM or DER.
 
@@ -70,9 +78,7 @@ def issuing_root(name: str, files: Iterable[bytes], issued: NamedCertificate) ->
         UsageError: the files hold no certificate.
         Denied: the files do not hold the root that is needed.
     """
-    roots = [NamedCertificate(name, certificate) for data in files for certificate in _parse_certificates(data)]
-    if not roots:
-        raise UsageError(f"the {name}", "the file holds no certificate", "give the root certificate as PEM or DER")
+    roots = parse_roots(name, files)
     issuer_name = issued.certificate.issuer
     candidates = [root for root in roots if root.certificate.subject == issuer_name]
     if not candidates:

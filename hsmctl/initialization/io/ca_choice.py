@@ -49,9 +49,11 @@ def make_passphrase_reader(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoic
 
 
 def _check_encrypted(path: str) -> None:
-    """Refuse a key without a passphrase before one is asked for."""
+    """Refuse a file that is no encrypted key before a passphrase is asked for."""
     pem = _read_as_pem(path, _read_pem_blocks)
-    if "PRIVATE KEY-----" in pem and "ENCRYPTED" not in pem:
+    if "PRIVATE KEY-----" not in pem:
+        raise Denied("cannot decrypt the CA's key", f"{path} holds no private key in PEM", "check the path")
+    if "ENCRYPTED" not in pem:
         encrypted = shell_word(f"{path}.encrypted")
         why = "it is not encrypted, so anyone who can read the file could sign cluster certificates"
         fix = f"run openssl pkcs8 -topk8 -in {shell_word(path)} -out {encrypted}, then use --ca-key {encrypted}"
@@ -158,9 +160,11 @@ class NamedAuthorities(Service):
             yield StepSecret(
                 read=lambda: connection.logins.get(token()),
                 test=partial(self.check_usable, choice),
+                key=choice.key,
+                is_on_token=True,
             )
-        elif choice.is_software and not choice.passphrase_file:
-            yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice))
+        elif choice.is_software:
+            yield StepSecret(read=partial(self.check_usable, choice), is_new=_has_new_key(choice), key=choice.key)
 
     def known_certificate(self, choice: CaChoice) -> str | None:
         """Return the CA's certificate or chain in PEM if it can be read without a login; otherwise None."""
@@ -243,7 +247,10 @@ class _OfflineAuthority:
 
 
 def _read_chain(path: Path) -> str:
-    return in_issuing_order(read_certificates(path))
+    pem = read_certificates(path)
+    if not pem.strip():
+        raise Conflict(str(path), "it holds no certificate", "check the path")
+    return in_issuing_order(pem)
 
 
 def _read_pem_blocks(path: Path) -> str:

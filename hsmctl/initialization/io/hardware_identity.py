@@ -30,9 +30,11 @@ class HardwareVerifier:
         self._clock = clock
 
     def check_roots(self) -> None:
-        """Raise UsageError if a file with root certificates cannot be read."""
-        for path in (self._aws_root, self._manufacturer_root):
-            _read_root_certificates(path)
+        """Raise UsageError if a file with root certificates cannot be read, or holds none."""
+        from hsmctl.cluster.io.certificate_chain import parse_roots
+
+        parse_roots("AWS root", _read_root_certificates(self._aws_root))
+        parse_roots("manufacturer root", _read_root_certificates(self._manufacturer_root))
 
     def verify(self, certificates: Certificates) -> tuple[HardwareStatement, ...]:
         """Verify both certificate chains and that the CSR's key is the HSM's; returns one sentence for each check.

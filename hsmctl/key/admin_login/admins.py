@@ -118,14 +118,18 @@ class Admins(Service):
                 pass
 
         if access.admin_key:
-            yield StepSecret(read=partial(self._read_mfa_key, access), turn=2)
+            yield self.mfa_secret(access)
         source = self.connection.context_of(access.cluster_id).password_source(access.admin)
         if not access.admin_sink and not is_stored(source):
             yield StepSecret(read=partial(self.password, access), test=log_in, turn=1)
 
     def key_secret(self, place: str) -> StepSecret:
         """Return the request for the passphrase or PIN that opens a key for MFA or approvals."""
-        return StepSecret(read=partial(self.signing_key, place))
+        return StepSecret(read=partial(self.signing_key, place), key=place, is_on_token=place.startswith(SCHEME))
+
+    def mfa_secret(self, access: AdminAccess) -> StepSecret:
+        """Return the same for the admin's key, which is opened only if the login needs MFA."""
+        return replace(self.key_secret(access.admin_key), read=partial(self._read_mfa_key, access), turn=2)
 
     def signing_key(self, place: str) -> SigningKey:
         """Open a key for MFA or approvals; its passphrase is asked for if it has one."""

@@ -265,6 +265,8 @@ class KeyReplication(Service):
 
         for cluster_id in (route.source, route.clone):
             yield StepSecret(read=partial(login_to, route, cluster_id), test=partial(log_in, cluster_id))
+            if route.admin and (access := self._admin_access(route, cluster_id)).admin_key:
+                yield self.use(Admins).mfa_secret(access)
 
     def _replicate_users(self, step: Step, _: StepResults) -> Wait[StepResults]:
         """Run a step that replicates the users in `items`, except those that every HSM of the clone has."""

@@ -1,0 +1,71 @@
+"""Gives every dry run the refusals of input files that only running the steps would bring.
+
+A planner reads the input files that its plan depends on. Private keys are the exception, because a step opens them
+when it signs. A dry run opens them too, as far as that needs no prompt, and says what it has left unchecked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.plan import Plan, Precondition
+from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.cli.session import Session
+
+if TYPE_CHECKING:
+    from hsmctl.change.playbook import Playbook
+
+
+class _NeedsPassphrase(Exception):
+    """Raised instead of prompting."""
+
+
+def with_opened_keys(session: Session, plan: Plan, operation: Operation, playbook: Playbook) -> Plan:
+    """Return the plan with a `?` for each private key that was not checked; raises what its step would raise.
+
+    Args:
+        operation: Has the steps of the plan that are still to run.
+    """
+    if plan.unmet:  # no step would run
+        return plan
+    unchecked = {}
+    for secret in _key_secrets(operation, playbook):
+        if why := _open(session, secret):
+            what = f"the key {secret.key} can be used"
+            unchecked[secret.key] = Precondition(what=what, holds=True, unknown=True, why=f"not checked: {why}")
+    return replace(plan, preconditions=(*plan.preconditions, *unchecked.values()))
+
+
+def _key_secrets(operation: Operation, playbook: Playbook) -> Iterator[StepSecret]:
+    for record in playbook.upgrade_steps(operation).left:
+        if runner := playbook.runners.get(record.step.action):
+            yield from (secret for secret in runner.secrets(record.step, operation) if secret.key)
+
+
+def _open(session: Session, secret: StepSecret) -> str:
+    """Open a key without a prompt. Return why that was impossible; empty if it has worked."""
+    if secret.is_on_token:
+        return "a dry run does not log in to its token"
+    connection = session.connection
+    ask = connection.ask
+
+    def ask_no_passphrase(prompt: Prompt) -> Secret:
+        if prompt.kind is PromptKind.PASSPHRASE and not session.typed.get("passphrase_file"):
+            raise _NeedsPassphrase
+        return ask(prompt)
+
+    connection.ask = ask_no_passphrase
+    try:
+        secret.read()
+    except _NeedsPassphrase:
+        return "" if secret.is_new else "it is encrypted, and a dry run asks for no passphrase"
+    except Unreachable as error:
+        return str(error)
+    finally:
+        connection.ask = ask
+    return ""
