@@ -15,7 +15,7 @@ from hsmctl.cli.parameters import current_names, overrides_check
 
 _PREPOSITIONS = frozenset(("by", "for", "from", "in", "into", "on", "only", "to", "with"))
 """Option names that make no sense as a label. Such a field is labelled after the value that it takes."""
-_ACRONYMS = "aad arn aws az ca cidr csr der hkdf hsm iam id ip iv kms mac mfa mgf oaep ui url vpc"
+_ACRONYMS = "aad arn aws az ca cidr crl csr der hkdf hsm iam id ip iv kms mac mfa mgf oaep ocsp oid ui url vpc"
 _WORDS: Mapping[str, str] = {
     **{word: word.upper() for word in _ACRONYMS.split()},
     "alg": "algorithm",

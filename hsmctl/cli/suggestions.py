@@ -104,7 +104,7 @@ class _Completion:
 
 @cache
 def _field_names(kind: type) -> tuple[str, ...]:
-    """Return the names of a dataclass's fields; empty for any other class."""
-    if is_dataclass(kind):
+    """Return the names of a dataclass's fields; empty for any other class, or if `holds_advice` is false."""
+    if is_dataclass(kind) and getattr(kind, "holds_advice", True):
         return tuple(field.name for field in fields(kind))
     return ()

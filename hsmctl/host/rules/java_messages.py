@@ -142,7 +142,7 @@ JAVA_MESSAGES = (
     JavaMessage(
         ("ClassNotFoundException: com.cavium.", "NoClassDefFoundError: com/cavium/", "package com.cavium."),
         "the program was written for Client SDK 3, whose classes SDK 5 does not have",
-        "port it to the provider CloudHsmProvider and the classes in com.amazonaws.cloudhsm.jce, or upgrade the product",
+        "port it to CloudHsmProvider and the classes in com.amazonaws.cloudhsm.jce, or upgrade the product",
     ),
     JavaMessage(
         ("libcloudhsm_jce.so: failed to map segment",),

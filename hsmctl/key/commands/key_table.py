@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import ClassVar
 from functools import lru_cache
 
 from hsmctl.base.marks import Mark
@@ -23,6 +24,8 @@ from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris, uri_of
 @dataclass(slots=True, kw_only=True)  # not frozen: that is slower to make, and a list has thousands
 class KeyRow:
     """One object of a token."""
+
+    holds_advice: ClassVar[bool] = False  # spares the output a search through thousands of rows
 
     object_class: str
     label: str
