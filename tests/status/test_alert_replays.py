@@ -308,6 +308,7 @@ def test_the_top_row_says_whether_all_is_well(board, state, verdict, numbers):
 @pytest.mark.parametrize(
     ("state", "words"),
     [
+        ("nothing", "No metrics of a cluster"),
         ("healthy", "No problems"),
         ("dead", "The exporter mon1:9555 does not answer"),
         ("throttled", "AWS cannot be read"),

@@ -12,15 +12,15 @@ from support.status.alert_situations import (
     CLOUDWATCH_FAILS,
     SITUATIONS,
     THROTTLED,
-    cluster_with,
+    check_keys,
     delete_cluster,
+    estate_with,
     world_with,
 )
 from support.world import CLUSTER, HSMS, World
 from support.world_faults import FAULTS, USER
 
 from hsmctl import __version__
-from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.io.known_clusters import KnownClusters
@@ -90,12 +90,25 @@ def test_what_a_failed_read_hides_lies_in_a_blind_spot(name):
     assert [problem.says for problem in vanished if not any(spot.hides(problem) for spot in blind_spots(hidden))] == []
 
 
-def test_a_gap_in_counts_is_unseen_while_no_hsm_is_active():
-    world = world_with()
-    hsms = tuple(replace(hsm, state=HsmState.DEGRADED) for hsm in world.plane.held[CLUSTER].hsms)
+@pytest.mark.parametrize(
+    ("change", "is_hidden"),
+    [
+        (FAULTS["node-down"], True),
+        (FAULTS["hsm-degraded"], True),
+        (estate_with(sick={HSMS[1]}), True),
+        (estate_with(sick={HSMS[0]}), False),
+    ],
+)
+def test_a_gap_in_counts_is_unseen_while_its_hsm_has_failed(change, is_hidden):
     (seen,) = statuses_of(FAULTS["key-missing"])
-    (hidden,) = statuses_of(cluster_with(hsms=hsms, state=ClusterState.DEGRADED))
-    assert any(spot.hides(seen.problems[0]) for spot in blind_spots(hidden))
+    (later,) = statuses_of(change)
+    assert any(spot.hides(seen.problems[0]) for spot in blind_spots(later)) == is_hidden
+
+
+def test_a_stored_problem_is_not_kept_for_a_second_day():
+    (seen,) = statuses_of(FAULTS["key-missing"], check_keys)
+    (later,) = statuses_of(FAULTS["key-missing"], check_keys, lambda world: world.clock.sleep(25 * 3600))
+    assert not any(spot.hides(seen.problems[0]) for spot in blind_spots(later))
 
 
 def with_password_file(world, tmp_path, mode):

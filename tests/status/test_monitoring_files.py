@@ -63,6 +63,14 @@ def test_logs_are_json_without_secrets():
     assert "hunter" not in ran.err
 
 
+def test_a_log_in_text_has_no_secrets():
+    world = World()
+    world.estate.stores_error = Denied("kms denied", 'password="hunter two"')
+    ran = hsmctl(world, "metrics", "serve", "--listen", "127.0.0.1:0", "--count", "1")
+    assert "kms denied" in ran.err
+    assert "hunter" not in ran.err
+
+
 def test_the_sentences_in_metrics_have_no_secrets():
     world = World()
     world.estate.stores_error = Denied("kms denied", 'password="hunter two"')

@@ -33,6 +33,7 @@ from hsmctl.base.output_files import STANDARD_OUTPUT
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import TimeLimit, apply_limit, current_limit, end_of_limit, seconds_left
+from hsmctl.cli.logs import redacted
 from hsmctl.cli.parameters import OutputPath, Rare, split_names, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -385,7 +386,7 @@ def _log_function(session: Session, log_format: str) -> LogFunction:
     """Return a function that reports a message of the exporter, given its log level and text."""
     if log_format == "json":
         return log_as_json().log
-    return lambda _level, text, **_: session.out.say(text)
+    return lambda _level, text, **_: session.out.say(redacted(session.out.runnable(text)))
 
 
 def _exit_code(written: MetricsWritten) -> ExitCode:

@@ -202,7 +202,7 @@ def _with_labels(query: str, **labels: str) -> str:
 
 
 def _problem_table() -> _Json:
-    """Return the table of problems. It says so if there are none, so that it is empty only without any metrics."""
+    """Return the table of problems. It is never empty, but says that there are none, or that nothing is known."""
     unseen = f'label_replace({_PROBLEMS} unless hsmctl_problem_info, "what", "Not seen now: $1", "what", "(.*)")'
     down = f'label_replace({_EXPORTERS_UP} == 0, "what", "The exporter $1 does not answer", "exporter", "(.*)")'
     rows = (
@@ -213,7 +213,9 @@ def _problem_table() -> _Json:
         _with_labels(down, level="unknown"),
     )
     no_problems = _with_labels(f"({_VERDICT}) == 0", level="ok", what="No problems")
-    query = f"max by (level, title, region, what, next) ({_titled(' or '.join(rows))}) or on () {no_problems}"
+    no_metrics = _with_labels("vector(0)", level="unknown", what="No metrics of a cluster, or no recording rules")
+    problems = f"max by (level, title, region, what, next) ({_titled(' or '.join(rows))})"
+    query = f"{problems} or on () {no_problems} or on () {no_metrics}"
     columns = {"level": "Level", "title": "Cluster", "region": "Region", "what": "Problem", "next": "Next"}
     words = {word: {"text": word, "color": colour} for word, colour in _LEVELS.values()}
     wrapped = {"custom.cellOptions": {"type": "auto", "wrapText": True}, "custom.inspect": True}

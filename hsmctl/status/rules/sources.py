@@ -19,7 +19,7 @@ from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
-from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 
 _DESCRIPTION = "cluster"
 """The source of what every status shows: the cluster's description, and the errors of this reading."""
@@ -66,7 +66,7 @@ def source_of(problem: Problem) -> str:
     if problem.cause is Cause.DRILL_FAILED:
         return _JOURNAL
     if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and is_read_now:
-        return _COUNTS
+        return _counts_source(problem.hsms[0]) if problem.hsms else _COUNTS
     if problem.topic is StatusTopic.CERTIFICATE and not is_read_now:
         return _STORED
     if problem.topic is StatusTopic.CAPACITY and problem.about in ("HSMs", *_MEASURED_LIMITS):
@@ -95,6 +95,10 @@ def _health_source(hsm_id: str) -> str:
     return f"health of {hsm_id}"
 
 
+def _counts_source(hsm_id: str) -> str:
+    return f"counts of {hsm_id}"
+
+
 def _unread_sources(facts: Facts) -> Iterator[str]:
     outcomes = (
         (_STORED, facts.memory),
@@ -109,9 +113,12 @@ def _unread_sources(facts: Facts) -> Iterator[str]:
     yield from (source for source, outcome in outcomes if isinstance(outcome, Failed))
     if isinstance(facts.unhealthy, Failed):
         yield from (_health_source(hsm.hsm_id) for hsm in facts.cluster.active_hsms)
-    has_counts = isinstance(facts.coverage, Ok) and EvidenceLevel.CONTROL not in facts.coverage.value.evidence.failures
-    if facts.cluster.hsms and not has_counts:
+    counts = facts.coverage.value.evidence.counts.get(KEY_METRIC, {}) if isinstance(facts.coverage, Ok) else {}
+    if facts.cluster.hsms and not counts:
         yield _COUNTS
+    for hsm in facts.cluster.hsms:
+        if hsm.hsm_id not in counts or facts.is_unhealthy(hsm.hsm_id):
+            yield _counts_source(hsm.hsm_id)
 
 
 def _unseen_subjects(status: ClusterStatus, facts: Facts) -> Iterator[tuple[str, str]]:
