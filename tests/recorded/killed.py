@@ -26,7 +26,7 @@ def die_at(moment: str, what: str) -> None:
     actions = []
 
     def die_if_done(record: dict) -> None:
-        if record["kind"] == "step-done" and actions[-1] == what:
+        if record["kind"] == "step-done" and actions[-1:] == [what]:
             die()
 
     def before(record: dict) -> None:

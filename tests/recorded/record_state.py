@@ -9,9 +9,11 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
                   posture snapshot, and what the terminal UI remembers
     member/       the state folder of a team's machine
     bucket/       that team's objects, as the lab's S3 has them, with an interrupted operation and its lock
-    integration/  the record on the host, and what `integration show` said about it
+    integration/  the record on the host, what `integration show` said about it, and `site.conf`, which has kept a line
+                  that somebody added
     problems/     the state folder of a machine that has found a missing key and a missing user
     lost/         the state folder of a machine that misses a key of its baseline, `keys.json` in that folder
+    dismissed/    a copy of that machine, which has dismissed the loss
     changing/     for a file, a secret and a parameter: the state folder of an interrupted change of the password in it
     passwords/    that file, and the pending password beside it; the lab's AWS has the other two
     baseline.json the keys of two crypto users, as the manifest has them too
@@ -20,6 +22,9 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     incident/     a lab whose faults are still there, and the machines that found them: `alone`, and `ann` and `bob`,
                   who share checks in the lab's bucket; beside each, what its `status` and `sync history` said.
                   The bucket also has a login that was refused on a runner, whose state folder is gone
+    repair/       the state folder of a `hsm replace --repair` that was killed before its deletion, and its lab
+    dead/         a lab with a dead HSM that has the last copy of a key, and the state folder of the machine that has
+                  changed a password without it, and has noted its last counts in a refused repair
     config.toml   a configuration with every key
 """
 
@@ -55,6 +60,12 @@ INCIDENT = ENVIRONMENT | {
     "HSMCTL_STATE_HOME": str(HOME / "incident" / "alone"),
     "HSMCTL_LAB_HOME": str(HOME / "incident" / "lab"),
 }
+REPAIR = ENVIRONMENT | {
+    "HSMCTL_STATE_HOME": str(HOME / "repair" / "state"),
+    "HSMCTL_LAB_HOME": str(HOME / "repair" / "lab"),
+}
+DEAD = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "dead" / "state"), "HSMCTL_LAB_HOME": str(HOME / "dead" / "lab")}
+LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD)
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
@@ -75,15 +86,16 @@ def main() -> None:
     HOME.mkdir(mode=0o700)
     try:
         shutil.copy(CONFIG, HOME)
+        begin_repair(program)
+        leave_dead_hsm(program)
         leave_incident(program)
         use(program)
         run(program, "lab", "down")
         begin_cluster_up(program)
         keep(target, str(Path(python).resolve().parents[0]), str(Path(python).parents[1]))
     finally:
-        run(program, "lab", "reset", "--yes", codes=range(256))
-        run(program, "lab", "reset", "--yes", codes=range(256), env=UP)
-        run(program, "lab", "reset", "--yes", codes=range(256), env=INCIDENT)
+        for lab in LABS:
+            run(program, "lab", "reset", "--yes", codes=range(256), env=lab)
         shutil.rmtree(HOME)
 
 
@@ -122,10 +134,16 @@ def run(program: list[str], *words: str, codes: Collection[int] = (0,), env: Map
 
 
 def integrate(program: list[str]) -> None:
-    """Give NGINX a key of the lab."""
+    """Give NGINX a key of the lab, add a line to its site, and let a second run keep that."""
     site = ("--product", "nginx", "--server-name", "www.example.com", "--generate", "ec", "--self-signed")
     run(program, "integration", "apply", "web", *site, "--days", "36500")
+    site_file = Path("/etc/nginx/conf.d/zz-hsmctl-web.conf")
+    site_file.write_text(
+        site_file.read_text().replace("    return 204;", "    add_header X-Team payments;\n    return 204;")
+    )
+    run(program, "integration", "apply", "web", "--listen", "8443")
     (HOME / "integration").mkdir()
+    shutil.copy(site_file, HOME / "integration" / "site.conf")
     shutil.copy("/etc/hsmctl/integrations/web/integration.json", HOME / "integration")
     (HOME / "integration" / "shown.json").write_text(run(program, "integration", "show", "web", "-o", "json"))
 
@@ -159,6 +177,9 @@ def lose_a_key(program: list[str], cluster: str) -> None:
     run(program, "key", "delete", "archive", "--now", "a mistake", "--confirm", cluster[-6:], env=stranger)
     run(program, "sync", "check", "--baseline", baseline, codes=(1,), env=machine)
     shutil.rmtree(HOME / "stranger")
+    shutil.copytree(HOME / "lost", HOME / "dismissed", ignore=shutil.ignore_patterns("keys.json"))
+    dismissing = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "dismissed")}
+    run(program, "sync", "dismiss", "archive", "--reason", "nobody needs it", env=dismissing)
 
 
 def save_baseline_of_two_users(program: list[str]) -> None:
@@ -202,6 +223,33 @@ def leave_incident(program: list[str]) -> None:
     shutil.rmtree(folder / "runner")
     lab_bucket.LabBucket(run(program, "lab", "env", env=INCIDENT)).save(folder / "bucket")
     run(program, "lab", "down", env=INCIDENT)
+
+
+def begin_repair(program: list[str]) -> None:
+    """Leave the repair of an HSM that lacks a key, with its hold and its new HSM."""
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=REPAIR)
+    hsm = run(program, "hsm", "list", "-o", "name", env=REPAIR).split()[-1]
+    run(program, "lab", "fault", "inject", "key-missing", "--hsm", hsm, "--key", "db-kek-000", env=REPAIR)
+    kill(program, ["done", "wait-hsm"], ["hsm", "replace", hsm, "--repair", "--confirm", hsm[-6:]], REPAIR)
+    run(program, "lab", "down", env=REPAIR)
+
+
+def leave_dead_hsm(program: list[str]) -> None:
+    """Leave the note of a dead HSM's extra key, and a new password that has missed that HSM."""
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=DEAD)
+    hsm = run(program, "hsm", "list", "-o", "name", env=DEAD).split()[-1]
+    name_password("admin", f"file:{HOME}/dead/lab/secrets/admin", HOME / "dead")
+    run(program, "user", "create", "sam", "--role", "crypto-user", "--sink", "ssm:/hsm/sam", env=DEAD)
+    run(program, "lab", "fault", "inject", "key-sole", "--hsm", hsm, "--key", "db-kek-000", env=DEAD)
+    stranger = DEAD | {"HSMCTL_STATE_HOME": str(HOME / "stranger")}
+    run(program, "sync", "check", "--via", "control", codes=(1,), env=stranger)  # an idle lab counts on request
+    shutil.rmtree(HOME / "stranger")
+    run(program, "lab", "fault", "inject", "node-down", "--hsm", hsm, env=DEAD)
+    run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=DEAD)
+    name_password("sam", "ssm:/hsm/sam", HOME / "dead")
+    run(program, "user", "change-password", "sam", "--allow-disconnected", "it has leaked", codes=(6,), env=DEAD)
+    run(program, "hsm", "replace", hsm, "--repair", "--confirm", hsm[-6:], codes=(5,), env=DEAD)
+    run(program, "lab", "down", env=DEAD)
 
 
 def begin_password_changes(program: list[str]) -> None:
@@ -288,7 +336,8 @@ def keep(target: Path, *ours: str) -> None:
         for name in ours:
             content = content.replace(name.encode(), b"/opt/hsmctl")
         path.write_bytes(content)
-    for folder in (target, target / "up", target / "incident"):
+    for lab in LABS:
+        folder = target / Path(lab["HSMCTL_LAB_HOME"]).parent.relative_to(HOME)
         shutil.make_archive(str(folder / "lab"), "gztar", folder, "lab")
         shutil.rmtree(folder / "lab")
 

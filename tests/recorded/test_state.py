@@ -38,6 +38,7 @@ pytestmark = pytest.mark.extended
 MEMBER = f"HSMCTL_STATE_HOME=member HSMCTL_SHARED_STATE={lab_bucket.URL} "
 PASSWORD_OF_PAY = '{ pay = { file = "../passwords/pay" } }'
 """From 0.3.0 on, the manifest and the baseline have the keys of this second crypto user."""
+SITE = "/etc/nginx/conf.d/zz-hsmctl-web.conf"
 since_0_1_0_1 = pytest.mark.parametrize("stored", continued_since("0.1.0-1"), indirect=True)
 since_0_1_0_2 = pytest.mark.parametrize("stored", continued_since("0.1.0-2"), indirect=True)
 since_0_1_0_3 = pytest.mark.parametrize("stored", continued_since("0.1.0-3"), indirect=True)
@@ -87,6 +88,12 @@ def test_a_lost_key_stays_a_problem(stored: Player) -> None:
     history = SqliteHistory(stored.folder / "lost" / "history.sqlite")
     problems = unclosed_problems(recall(history, hold["cluster"], datetime.now(UTC)).observations)
     assert [problem.finding.name for problem in problems if is_lost_key(problem.finding)] == ["archive"]
+
+
+@pytest.mark.parametrize("stored", stored_since("0.7.0"), indirect=True, ids=lambda path: path.name)
+def test_the_links_of_a_client_are_read(stored: Player) -> None:
+    clients = {client["name"]: client for client in answer(stored, "-c prod config show")["clients"]}
+    assert clients["office"]["links"] == ["vpn-0a1b2c3d4e5f60718", "dxvif-fg1a2b3c"]
 
 
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
@@ -231,6 +238,17 @@ def test_the_baseline_has_the_keys_of_both_crypto_users(stored: Player) -> None:
     assert "payroll" in after["out"]
 
 
+@pytest.mark.parametrize("stored", continued_since("0.7.0"), indirect=True)
+def test_a_dismissed_loss_is_not_reported_again(stored: Player) -> None:
+    start_lab(stored)
+    statuses = {}
+    for machine in ("lost", "dismissed"):
+        stored.run(Entry(f"HSMCTL_STATE_HOME={machine} hsmctl sync check lab --baseline lost/keys.json"))
+        statuses[machine] = stored.run(Entry(f"HSMCTL_STATE_HOME={machine} hsmctl status lab --no-reach"))[1]["out"]
+    assert "archive" in statuses["lost"]
+    assert "archive" not in statuses["dismissed"]
+
+
 @pytest.mark.parametrize("folder", continued_since("0.1.0-3"))
 def test_the_same_cluster_up_goes_on_with_its_operation_and_its_saved_passwords(folder: Path, tmp_path: Path) -> None:
     with copy_of(folder / "up", tmp_path / "up", f"{RECORDED_IN}/up") as player:
@@ -261,6 +279,18 @@ def test_the_record_of_an_integration_is_shown_as_it_was(folder: Path, tmp_path:
     now = hsmctl(world, "integration", "show", "web", "-o", "json", folder=tmp_path).document["data"]
     assert not play.missing(then, now)
     assert hsmctl(world, "integration", "remove", "web", "--dry-run", folder=tmp_path).code == 0
+
+
+@pytest.mark.parametrize("folder", stored_since("0.7.0"), ids=lambda path: path.name)
+def test_only_the_added_line_of_a_site_counts_as_an_edit(folder: Path, tmp_path: Path) -> None:
+    world = HostWorld()
+    record = (folder / "integration" / "integration.json").read_text()
+    site = (folder / "integration" / "site.conf").read_text()
+    world.host.files["/etc/hsmctl/integrations/web/integration.json"] = HostFile(record)
+    world.host.files[SITE] = HostFile(site)
+    number = site.splitlines().index("    add_header X-Team payments;") + 1
+    plan = hsmctl(world, "integration", "remove", "web", "--dry-run", "-o", "json", folder=tmp_path).document["data"]
+    assert f"this deletes line {number} (add_header) of {SITE}, which hsmctl did not write" in plan["warnings"]
 
 
 class HostWorld(World):
