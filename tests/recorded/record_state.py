@@ -237,13 +237,15 @@ def begin_repair(program: list[str]) -> None:
 def leave_dead_hsm(program: list[str]) -> None:
     """Leave the note of a dead HSM's extra key, and a new password that has missed that HSM."""
     run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=DEAD)
-    hsm = run(program, "hsm", "list", "-o", "name", env=DEAD).split()[-1]
+    survivor, hsm = run(program, "hsm", "list", "-o", "name", env=DEAD).split()
     name_password("admin", f"file:{HOME}/dead/lab/secrets/admin", HOME / "dead")
     run(program, "user", "create", "sam", "--role", "crypto-user", "--sink", "ssm:/hsm/sam", env=DEAD)
     run(program, "lab", "fault", "inject", "key-sole", "--hsm", hsm, "--key", "db-kek-000", env=DEAD)
+    run(program, "lab", "fault", "inject", "clone-source", "--hsm", survivor, env=DEAD)
     stranger = DEAD | {"HSMCTL_STATE_HOME": str(HOME / "stranger")}
     run(program, "sync", "check", "--via", "control", codes=(1,), env=stranger)  # an idle lab counts on request
     shutil.rmtree(HOME / "stranger")
+    time.sleep(60 - time.time() % 60)  # or the next request replaces those counts
     run(program, "lab", "fault", "inject", "node-down", "--hsm", hsm, env=DEAD)
     run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=DEAD)
     name_password("sam", "ssm:/hsm/sam", HOME / "dead")

@@ -60,7 +60,7 @@ def answer(player: Player, words: str, code: int = 0, variables: str = "") -> An
     return json.loads(ran["out"])["data"]
 
 
-def start_lab(player: Player, options: str = "") -> None:
+def start_lab(player: Player, options: str = "", code: int = 0) -> None:
     """Start the stored lab, unless it runs, in the first free one of the networks that no new lab takes."""
     lab = player.folder / "lab"
     if LabFolder(lab).supervisor.exists():
@@ -71,7 +71,7 @@ def start_lab(player: Player, options: str = "") -> None:
         _, ran = player.run(Entry(f"hsmctl lab up {options}"))
         if "is in use" not in ran["err"]:
             break
-    assert ran["code"] == 0, ran["err"]
+    assert ran["code"] == code, ran["err"]
 
 
 def _move_to_network(lab: Path, network: int) -> None:

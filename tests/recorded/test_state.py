@@ -31,6 +31,7 @@ from hsmctl.state.recall import recall
 from hsmctl.state.rules.certificates import CertificateKind, certificate_readings
 from hsmctl.state.rules.lost_keys import is_lost_key
 from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 pytestmark = pytest.mark.extended
@@ -94,6 +95,15 @@ def test_a_lost_key_stays_a_problem(stored: Player) -> None:
 def test_the_links_of_a_client_are_read(stored: Player) -> None:
     clients = {client["name"]: client for client in answer(stored, "-c prod config show")["clients"]}
     assert clients["office"]["links"] == ["vpn-0a1b2c3d4e5f60718", "dxvif-fg1a2b3c"]
+
+
+@pytest.mark.parametrize("stored", stored_since("0.7.0"), indirect=True, ids=lambda path: path.name)
+def test_a_password_that_has_missed_an_hsm_stays_a_problem(stored: Player) -> None:
+    state = stored.folder / "dead" / "state"
+    (ceremony,) = (state / "ceremony").iterdir()
+    history = SqliteHistory(state / "history.sqlite")
+    problems = unclosed_problems(recall(history, ceremony.name, datetime.now(UTC)).observations)
+    assert [problem.finding.name for problem in problems if problem.finding.cause == PARTIAL_PASSWORD] == ["sam"]
 
 
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:

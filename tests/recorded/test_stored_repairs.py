@@ -1,9 +1,12 @@
-"""A repair that an earlier version began is finished."""
+"""A repair that an earlier version began is finished, and a dead HSM that it kept for a last copy stays."""
 
 from pathlib import Path
 
 import pytest
+from recorded.play import Entry
 from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, move_journal, start_lab
+
+from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.extended
 
@@ -23,3 +26,14 @@ def test_an_interrupted_repair_deletes_the_faulty_hsm_and_releases_its_hold(fold
         assert hsm_ids - {hsm["hsm_id"] for hsm in answer(player, "hsm list")} == {faulty_id}
         assert not answer(player, "operation list")
         assert not answer(player, "sync hold list")
+
+
+@pytest.mark.parametrize("folder", continued_since("0.7.0"))
+def test_the_noted_last_counts_keep_a_dead_hsm(folder: Path, tmp_path: Path) -> None:
+    """The restarted lab has no counts of that HSM, so only the stored note shows its extra key."""
+    with copy_of(folder / "dead", tmp_path / "dead", f"{RECORDED_IN}/dead") as player:
+        start_lab(player, code=ExitCode.UNKNOWN)  # the HSM stays dead
+        (dead_id,) = [hsm["hsm_id"] for hsm in answer(player, "hsm list") if hsm["state"] == "degraded"]
+        _, removal = player.run(Entry(f"hsmctl hsm remove {dead_id} --allow-unequal test --dry-run"))
+    assert removal["code"] == ExitCode.CONFLICT, removal["out"] + removal["err"]
+    assert "1 more key" in removal["out"]
