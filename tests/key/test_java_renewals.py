@@ -24,7 +24,7 @@ ADDRESSES = (
 def world(tmp_path):
     with working_in(tmp_path, TOKENS) as world:
         for name in TOKENS:
-            extractable = "attributes(generate, CKO_PRIVATE_KEY, *) = {\n CKA_EXTRACTABLE = true\n}\n"
+            extractable = "attributes(*, CKO_PRIVATE_KEY, *) = {\n CKA_EXTRACTABLE = true\n}\n"
             Path(f"{name}.cfg").write_text(f"name = {name}\nlibrary = {MODULE}\nslotListIndex = 0\n{extractable}")
         yield world
         world.real.stack.close()

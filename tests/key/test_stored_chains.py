@@ -95,8 +95,9 @@ def test_a_ca_with_the_same_name_and_another_key_is_no_issuer(site):
 def test_issuers_are_offered_for_deletion_with_their_last_certificate(site):
     assert "-ca-" not in warnings(site, "delete first --pair --now test")
     site.key("delete 'pkcs11:object=first;type=cert'")
-    said = warnings(site, "delete 'pkcs11:object=second;type=cert'")
-    site.key("delete 'pkcs11:object=second;type=cert'")
+    assert "-ca-" not in warnings(site, "delete 'pkcs11:object=second;type=cert'")  # its key may get a new one
+    said = warnings(site, "delete --filter second --now test")
+    site.key("delete --filter second --now test")
     paste(site, said)
     assert labels(site) == []
 
@@ -134,6 +135,17 @@ def test_a_renewal_has_no_warning(site, ca):
     site.key(rename)
     certify(site, ca, "first")
     assert not warnings(site, "delete old")
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_renewal_by_another_ca_offers_the_old_issuer(site):
+    other = OutsideCa("Other")
+    for name in ("first", "second"):
+        certify(site, other, name, f"--label {name}-new")
+    site.key("delete 'pkcs11:object=first;type=cert'")
+    assert "leaves the issuers first-ca-1, first-ca-2 of second," in warnings(
+        site, "delete 'pkcs11:object=second;type=cert'"
+    )
 
 
 def test_deleting_the_newer_certificate_is_announced(site, ca):

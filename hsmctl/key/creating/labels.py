@@ -278,7 +278,7 @@ def _renewal_advice(token: Token, stored: Key, new: Key) -> str:
     """Say how `new` takes the place of a stored certificate of the same key. An alias must keep naming its key."""
     if certified_fingerprint(stored) != certified_fingerprint(new):
         return "; the stored certificate is for another key"
-    if whole_key_of(stored, related_keys(token, stored)).aliases:
+    if stored in whole_key_of(stored, related_keys(token, stored)).aliases:
         return (
             "; that certificate is the only name of its key. To renew it, store the new one with --label NEW, delete "
             f"the old one, and rename NEW to {stored.title}"

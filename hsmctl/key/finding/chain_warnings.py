@@ -28,8 +28,10 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
         return
     chains = StoredChains(objects)
     chosen = set(selected)
+    awaiting_renewal: set[Key] = set()
     for whole in private_keys(objects):
         if whole.key not in chosen and (warning := _lost_certificate_warning(whole, deleted, chains)):
+            awaiting_renewal.update(whole.certificates)
             yield warning
     holders = _holders(objects)
     losses: dict[tuple[Key, ...], list[Key]] = {}
@@ -43,12 +45,13 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
         )
     unused = [issuer for issuer in chains.issuers(retired) if issuer not in deleted and issuer not in holders]
     if unused:
-        needed = chains.issuers(set(objects).difference(unused, retired))
+        needed = chains.issuers(set(objects).difference(unused, retired) | awaiting_renewal)
         unused = [issuer for issuer in unused if issuer not in needed]
     if unused:
         owners = _owners((key for key in chains.issued_by(unused) if key in retired), holders)
-        yield f"this leaves {_issuers(unused)} of {owners}, which no other stored certificate needs; run: " + Command(
-            "key delete", *map(exact_uris(objects), unused), cluster=SAME_CLUSTER
+        yield (
+            f"this leaves {_issuers(unused)} of {owners}, which no other stored certificate needs; to clean up, run: "
+            + Command("key delete", *map(exact_uris(objects), unused), cluster=SAME_CLUSTER)
         )
 
 
@@ -87,7 +90,7 @@ def copy_warnings(
     if issuers := list(missing.values()):
         owners = _owners((key for key in chains.issued_by(issuers) if key in certificates), _holders(objects))
         yield (
-            f"the copy lacks {_issuers(issuers)} of {owners}, which Java and jarsigner need; run: "
+            f"the copy lacks {_issuers(issuers)} of {owners}, which Java and jarsigner need; to complete it, run: "
             + command(*map(exact_uris(objects), issuers))
         )
 
