@@ -31,6 +31,7 @@ from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.cluster.successors import Handover, Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     LIBRARY,
@@ -109,6 +110,10 @@ class ClientChecks(Service):
             findings = with_planned_change(findings, state, cluster, planned)
             if planned.suspends_service(cluster):  # nothing is stored, so that no problem is closed unseen
                 return findings
+        if any(map(_may_follow_from_handover, findings)):
+            handover = self.use(Successors).handover(cluster)
+            if handover.left_ids or handover.leaves_one_hsm:  # nothing is stored here either
+                return tuple(_excused_by(handover, finding) for finding in findings)
         if connect_until is not None:
             self._store_problems(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])
@@ -479,3 +484,16 @@ def _unusable_pair(findings: Sequence[ClientFinding]) -> str:
 def _is_setup_error(finding: ClientFinding) -> bool:
     """Return whether a finding is an error however many HSMs the cluster has."""
     return finding.level is FindingLevel.BAD and finding.what != ClientAspect.AVAILABILITY
+
+
+def _may_follow_from_handover(finding: ClientFinding) -> bool:
+    aspects = (ClientAspect.CONNECTION, ClientAspect.AVAILABILITY)
+    return finding.level is not FindingLevel.OK and finding.what in aspects
+
+
+def _excused_by(handover: Handover, finding: ClientFinding) -> ClientFinding:
+    """Leave a host unjudged for the HSM that has left during its check, or for being left with a single one."""
+    applies = handover.leaves_one_hsm if finding.what is ClientAspect.AVAILABILITY else bool(handover.left_ids)
+    if not (applies and _may_follow_from_handover(finding)):
+        return finding
+    return replace(finding, level=FindingLevel.OK, says=f"not judged, because {handover.says}", fix="", is_pending=True)

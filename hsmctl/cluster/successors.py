@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, NotFound
+from hsmctl.base.errors import Conflict, HsmctlError, NotFound
 from hsmctl.cluster.rules.hsm_steps import find_hsm
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.roster import Roster
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """What AWS's replacement of HSMs has kept a check from reaching."""
+
+    left_ids: frozenset[str] = frozenset()
+    """The HSMs that were ACTIVE when the check began, and have made way for a successor since."""
+    leaves_one_hsm: bool = False
+    """Whether a single HSM serves until the successor does."""
+    says: str = "AWS is replacing an HSM"
 
 
 class Successors(Service):
@@ -22,6 +36,19 @@ class Successors(Service):
         """Return what this machine and the team's checks have seen."""
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         return self.own_roster(cluster).with_notes(memory.observations)
+
+    def handover(self, cluster: Cluster) -> Handover:
+        """Read the cluster again after a host has missed an HSM, and return how far AWS explains that."""
+        try:
+            (present,) = self.plane.clusters([cluster.cluster_id]) or (cluster,)
+        except HsmctlError:
+            return Handover()
+        now = self.clock.now()
+        roster = self.own_roster(cluster).after(present, now)
+        gone_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in existing_hsms(present)}
+        left_ids = frozenset(hsm_id for hsm_id in gone_ids if roster.successor_of(hsm_id, present))
+        is_under_way = bool(left_ids or roster.awaited_successors(cluster, now))
+        return Handover(left_ids, is_under_way and len(cluster.active_hsms) - len(left_ids) == 1)
 
     def find_hsm(self, cluster: Cluster, name: str) -> Hsm:
         """Return the HSM that the operator wants to change; raise Conflict if it is gone, or AWS is replacing it."""

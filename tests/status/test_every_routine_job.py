@@ -16,7 +16,7 @@ from support.healthy.checks import CRON_LINE
 from support.model.cloud import Reading
 from support.model.timeline import DAY, MINUTE
 from support.model.walk import _IN_MEMORY
-from support.routine.jobs import JOBS, NO_JOB, Job
+from support.routine.jobs import JOBS, NO_JOB, Job, perform
 from support.routine.watch import EVERY_CHECK, IN_TURN, Watch
 from support.routine.world import LAPTOP, RoutineWorld
 from support.verb_table import CHANGES
@@ -157,6 +157,7 @@ def test_a_job_raises_no_alarm_and_hides_no_fault(job: Job, monitors: Monitors, 
 def test_a_maintenance_alarms_no_monitor_that_runs_by_itself(line: str, reading: Reading | None, folder: Path):
     """AWS replaces each HSM in turn: while the monitor runs, during a pause of three days, and just before its end."""
     world = RoutineWorld(folder, shares_state=False)
+    perform(world, f"cluster scale --to 2 --update-clients --confirm {CLUSTER[-6:]}")
     world.plane.readings = {reading}
     watch = Watch(world, "monitor", saves_baseline=False)
     false_alarms = []
@@ -169,7 +170,7 @@ def test_a_maintenance_alarms_no_monitor_that_runs_by_itself(line: str, reading:
 
     look_after(0)
     world.plane.maintain(CLUSTER)
-    look_after(*[2 * MINUTE, 4 * MINUTE, 4 * MINUTE, 10 * MINUTE] * 3)
+    look_after(*[2 * MINUTE, 4 * MINUTE, 4 * MINUTE, 10 * MINUTE] * 2)
     world.plane.maintain(CLUSTER)
     world.clock.sleep(3 * DAY)
     world.plane.maintain(CLUSTER)

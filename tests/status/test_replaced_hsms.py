@@ -114,3 +114,22 @@ def test_a_request_that_is_no_longer_the_clusters_is_reported(world):
     ran = world.type("status")
     assert ran.code == ExitCode.NO
     assert "--restart" in ran.out
+
+
+@pytest.mark.parametrize("line", ["sync check --require-keys", "client check"])
+@pytest.mark.parametrize("has_successor", [True, False])
+def test_a_check_may_miss_an_hsm_that_makes_way_for_its_successor_meanwhile(world, line, has_successor):
+    describe = world.plane.clusters
+
+    def describe_and_hand_over(*ids):
+        clusters = describe(*ids)
+        world.plane.clusters = describe
+        if has_successor:
+            replace_first(world)
+        world.plane.start_deletion(CLUSTER, HSMS[0])
+        return clusters
+
+    world.plane.clusters = describe_and_hand_over
+    ran = world.type(line)
+    assert ("2 of 3" not in ran.out) is has_successor, ran.out
+    assert ran.code == 0 or not has_successor, ran.out

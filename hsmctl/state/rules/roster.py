@@ -19,6 +19,7 @@ from hsmctl.state.rules.observation import NEVER, Observation, Scope
 
 RETENTION = timedelta(days=90)
 """How long an HSM is remembered after it was last listed."""
+LONGEST_REPLACEMENT = timedelta(hours=1)
 _NOTE = "roster"
 _YOUNGER_LAST = (
     HsmState.DELETED,
@@ -136,6 +137,12 @@ class Roster:
         """Return the HSMs that AWS is creating in the place of others."""
         creating = (hsm for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS)
         return [hsm for hsm in creating if len(self.line_of(hsm.hsm_id)) > 1]
+
+    def awaited_successors(self, cluster: Cluster, now: datetime) -> list[Hsm]:
+        """Return the coming successors whose old HSM serves no more, unless AWS has taken too long over them."""
+        recent_ids = {seen.hsm_id for seen in self.hsms if now - seen.first_seen <= LONGEST_REPLACEMENT}
+        coming = (hsm for hsm in self.coming_successors(cluster) if hsm not in cluster.doubles)
+        return [hsm for hsm in coming if hsm.hsm_id in recent_ids]
 
 
 def _is_beside_predecessor(hsm: Hsm, cluster: Cluster) -> bool:

@@ -247,6 +247,8 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
     """
     if len(facts.cluster.active_hsms) != 1 or (facts.planned and facts.planned.suspends_service(facts.cluster)):
         return
+    if facts.situation.roster.awaited_successors(facts.cluster, facts.at):
+        return
     for open_problem in facts.open_problems:
         stored = open_problem.finding
         client = stored.subject.name

@@ -63,7 +63,7 @@ def source_of(problem: Problem) -> str:
         return _health_source(problem.about)
     if problem.cause in (Cause.PATH, Cause.LINK_DOWN):
         return _NETWORK
-    if problem.cause is Cause.DRILL_FAILED:
+    if problem.cause in (Cause.DRILL_FAILED, Cause.LEFT_BEHIND):
         return _JOURNAL
     if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and is_read_now:
         return _counts_source(problem.hsms[0]) if problem.hsms else _COUNTS

@@ -27,7 +27,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import was_restored_within
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.cluster.rules.planned_change import FIRST_HSMS, LONGEST_STEP, PlannedChange
+from hsmctl.cluster.rules.planned_change import FIRST_HSMS, PlannedChange
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
@@ -131,11 +131,7 @@ def _awaits_successor(problem: Problem, facts: Facts) -> bool:
     cluster = facts.cluster
     if problem.topic not in (StatusTopic.HSM, StatusTopic.ZONES, StatusTopic.KMS) or not cluster.active_hsms:
         return False
-    roster = facts.situation.roster
-    recent_ids = {seen.hsm_id for seen in roster.hsms if facts.at - seen.first_seen <= LONGEST_STEP}
-    coming = [
-        hsm for hsm in roster.coming_successors(cluster) if hsm.hsm_id in recent_ids and hsm not in cluster.doubles
-    ]
+    coming = facts.situation.roster.awaited_successors(cluster, facts.at)
     size = IntendedSize() if problem.topic is StatusTopic.KMS else facts.size
     hsms = (*cluster.active_hsms, *(replace(hsm, state=HsmState.ACTIVE) for hsm in coming))
     return bool(coming) and size.is_met_by(replace(cluster, hsms=hsms))

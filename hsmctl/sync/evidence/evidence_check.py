@@ -50,6 +50,7 @@ from hsmctl.cluster.rules.count_gaps import (
 from hsmctl.cluster.rules.hsm_log import HsmLog, why_logs_are_incomplete
 from hsmctl.cluster.rules.log_search import key_and_user_searches
 from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
@@ -91,7 +92,7 @@ from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages,
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report
-from hsmctl.sync.rules.evidence.planned_gaps import allow_for_change, has_gap
+from hsmctl.sync.rules.evidence.planned_gaps import allow_for_change, allow_for_gap, has_gap
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, logged_sighting
@@ -147,9 +148,14 @@ class EvidenceChecks(Service):
         return self.observe(cluster, report, memory, began, deadline)
 
     def allow_for_running_change(self, cluster: Cluster, report: CoverageReport, began: datetime) -> CoverageReport:
-        """Return the report without the failures to read that a running change of HSMs has planned."""
-        if has_gap(report.evidence) and (planned := self.use(PlannedChanges).find(cluster, began)):
+        """Return the report without the failures to read that a change of HSMs, by hsmctl or by AWS, explains."""
+        if not has_gap(report.evidence):
+            return report
+        if planned := self.use(PlannedChanges).find(cluster, began):
             return allow_for_change(report, cluster, planned)
+        handover = self.use(Successors).handover(cluster)
+        if handover.left_ids or handover.leaves_one_hsm:
+            return allow_for_gap(report, handover.left_ids, handover.says if handover.leaves_one_hsm else "")
         return report
 
     def _without_planned_addresses(self, cluster: Cluster, report: CoverageReport, began: datetime) -> CoverageReport:

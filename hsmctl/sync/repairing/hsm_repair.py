@@ -42,6 +42,7 @@ from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
+from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
@@ -60,7 +61,6 @@ _POLLS_BETWEEN_CHECKS = 8
 """While it waits for AWS to copy a key, the keys are listed this much more rarely than AWS is usually polled."""
 _UNRESOLVED = "unresolved"
 """The result that has a problem with keys which outlasts the repair."""
-_LONGEST_REPLACEMENT = timedelta(hours=1)
 _CHECK_PERMISSIONS = ("cloudhsm:DescribeClusters", "cloudwatch:GetMetricData")
 BlockedZones = Callable[[Cluster], Mapping[str, int]]
 
@@ -316,7 +316,7 @@ class HsmRepairs(Service):
             lambda hsms: ", ".join(f"{hsm.hsm_id} is {hsm.state.upper()}" for hsm in hsms),
             clock=self.clock,
             every=self.connection.poll_interval,
-            limit=_LONGEST_REPLACEMENT,
+            limit=LONGEST_REPLACEMENT,
         )
         left_over_id = _AwaitedSuccessor.of(step.inputs).left_over
         if left_over_id is None:

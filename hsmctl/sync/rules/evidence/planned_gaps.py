@@ -1,10 +1,11 @@
-"""Lets a sync check do without what a running change of HSMs keeps it from reading.
+"""Lets a sync check do without what a running change of HSMs, or AWS's replacement of one, keeps it from reading.
 
 The result says what was not listed, and closes no problem there.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 
 from hsmctl.aws.cluster import Cluster
@@ -23,14 +24,20 @@ def allow_for_change(report: CoverageReport, cluster: Cluster, planned: PlannedC
     """Judge the evidence again, without the HSMs that were deleted meanwhile and the failures that were planned."""
     staying = tuple(hsm for hsm in cluster.hsms if hsm.hsm_id not in planned.deleted_ids)
     cluster = replace(cluster, hsms=staying)
-    evidence = _without_hsms(report.evidence, planned.deleted_ids) if cluster.active_hsms else report.evidence
-    if not (planned.suspends_service(cluster) and _lacks_only_service(evidence)):
+    left_ids = planned.deleted_ids if cluster.active_hsms else set()
+    return allow_for_gap(report, left_ids, planned.says if planned.suspends_service(cluster) else "")
+
+
+def allow_for_gap(report: CoverageReport, left_ids: Collection[str], suspended_by: str) -> CoverageReport:
+    """Judge the evidence without the HSMs that have left. `suspended_by` says why clients cannot work now, if so."""
+    evidence = _without_hsms(report.evidence, {*left_ids})
+    if not (suspended_by and _lacks_only_service(evidence)):
         return judge(evidence)
     failures: dict[EvidenceLevel, str] = {
         level: why for level, why in evidence.failures.items() if level is EvidenceLevel.CONTROL
     }
     evidence = replace(evidence, failures=failures, skipped_hosts=(), is_unserved=False, failed_logins={})
-    return replace(judge(evidence), postponed_by=planned.says)
+    return replace(judge(evidence), postponed_by=suspended_by)
 
 
 def _without_hsms(evidence: ClusterEvidence, deleted_ids: set[str]) -> ClusterEvidence:
