@@ -529,9 +529,10 @@ class Clusters(Service):
         return {}
 
     def _viable_cluster(self, cluster_id: str) -> Cluster:
-        """Return the cluster; raises Conflict if it is DEGRADED or deleted, because waiting is then useless."""
+        """Return the cluster; raises Conflict if it is deleted, or DEGRADED while AWS changes no HSM."""
         cluster = self.account.cluster(cluster_id)
-        if cluster.state in _NEVER_READY:
+        may_recover = cluster.state is ClusterState.DEGRADED and not all(hsm.state.settled for hsm in cluster.hsms)
+        if cluster.state in _NEVER_READY and not may_recover:
             why = cluster.message or "AWS gave no reason"
             raise Conflict(f"{cluster_id} is {cluster.state}", why, Command("cluster show", cluster=cluster_id))
         return cluster

@@ -202,6 +202,14 @@ def test_a_degraded_cluster_is_repaired():
         assert ran.code == 0, ran.err
 
 
+def test_the_advised_wait_outlasts_a_degraded_cluster():
+    with with_fault(is_dead, "plain") as scene:
+        scene.cloud.readings = {Reading.DEGRADED_CLUSTER}
+        let_aws_replace(scene)
+        assert "hsmctl hsm wait" in scene.run("status orders").out
+        assert scene.run("hsm wait orders").code == 0
+
+
 def test_the_advice_says_whether_waiting_is_enough():
     with with_fault(is_dead, "plain") as scene:
         assert "Waiting is enough, too: 2 HSMs still work" in scene.run("status orders").out
