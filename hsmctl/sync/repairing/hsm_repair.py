@@ -38,9 +38,10 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, add_steps, check_may_add, find_hsm, remove_steps, wait_step
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys
 from hsmctl.cluster.rules.scale import hsm_counts
-from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
+from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
 from hsmctl.sync.checking.checks import SyncChecks
@@ -277,14 +278,14 @@ class HsmRepairs(Service):
         return checks.situation(cluster, no_evidence, checks.recall(cluster).observations)
 
     def _zones_to_try(self, faulty: FaultyHsm, blocked_zones: Mapping[str, int]) -> list[str]:
-        """Return the faulty HSM's AZ and then others that all clients reach, without those that have just refused."""
+        """Return the faulty HSM's AZ and then others that all clients reach, except those that will probably refuse."""
         cluster = faulty.situation.cluster
         own_zone = faulty.hsm.zone
         counts = hsm_counts(cluster)
         others = sorted(
             (zone for zone in counts if zone != own_zone and not blocked_zones.get(zone)), key=counts.__getitem__
         )
-        doubted = zone_doubts(cluster, (), self.connection.operations.current(), self.clock.now()).reasons
+        doubted = self.use(HsmZones).doubts(cluster).reasons
         return [zone for zone in (own_zone, *others) if zone not in doubted] or [own_zone]
 
     def _run_or_advise(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
