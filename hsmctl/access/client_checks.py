@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.access.library_start import LibraryStarts, untested_library
+from hsmctl.access.library_start import LibraryStarts, is_untried_start, untested_library
 from hsmctl.access.mtls_policy import MtlsPolicies, certificate_paths
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
@@ -223,7 +223,8 @@ class ClientChecks(Service):
                 error for error in errors if error.what != ClientAspect.CONNECTION
             ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
-        sentences = {client_subject: [*failures, *self.use(LibraryStarts).unseen_problems(cluster, host, findings)]}
+        sentences = {client_subject: failures}
+        is_untested = partial(is_untried_start, findings)
         for finding in findings:
             if finding.what == ClientAspect.ADDRESSES:
                 sentences.setdefault(addresses_subject, [])
@@ -235,7 +236,10 @@ class ClientChecks(Service):
         is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
             sentences = {client_subject: [], addresses_subject: []}
-        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
+            is_untested = partial(is_untried_start, ())
+        remember_hosts(
+            self.connection.history, cluster.cluster_id, self.clock.now(), sentences, is_untested=is_untested
+        )
 
     def _collect_findings(
         self, cluster: Cluster, state: ClientState, connect_until: float | None

@@ -26,9 +26,7 @@ from hsmctl.host.rules.client_check import (
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing
 from hsmctl.host.rules.skipped_hosts import HostDown
-from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.rules.observation import Subject, Topic
-from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.library_setup import UnknownSlot
@@ -71,16 +69,6 @@ class LibraryStarts(Service):
             return (finding(level=FindingLevel.BAD, says=f"{NOT_STARTED}: {error.why or error}", fix=fix),)
         return (finding(level=FindingLevel.OK, says="it starts"),)
 
-    def unseen_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> list[str]:
-        """Return the stored sentence that a host's library does not start, unless these findings have tried it."""
-        own_findings = [finding for finding in findings if finding.component == LIBRARY]
-        if not own_findings or any(map(was_library_tried, own_findings)):
-            return []
-        observations = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now()).observations
-        stored_findings = (problem.finding for problem in unclosed_problems(observations))
-        subject = Subject(Topic.CLIENT, host)
-        return [stored.says for stored in stored_findings if stored.subject == subject and NOT_STARTED in stored.says]
-
     def tokens_on(self, host: str, cluster_id: str) -> list[Replica]:
         """Return the tokens of the settings that are CloudHSM's library on a host, or else the one that is implied."""
         replicas = [
@@ -102,6 +90,12 @@ class LibraryStarts(Service):
         if isinstance(error, TimedOut):
             return self.clock.monotonic() < deadline  # otherwise it was only the command's time that ran out
         return isinstance(error, DeviceError | Unreachable)
+
+
+def is_untried_start(findings: Sequence[ClientFinding], stored: StoredFinding) -> bool:
+    """Return whether a stored problem says that the library does not start, and these findings have not tried it."""
+    own_findings = [finding for finding in findings if finding.component == LIBRARY]
+    return NOT_STARTED in stored.says and bool(own_findings) and not any(map(was_library_tried, own_findings))
 
 
 def was_library_tried(finding: ClientFinding) -> bool:

@@ -87,7 +87,13 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
 
 
 def remember_hosts(
-    history: History, cluster_id: str, now: datetime, sentences: Mapping[Subject, Sequence[str]], cause: str = ""
+    history: History,
+    cluster_id: str,
+    now: datetime,
+    sentences: Mapping[Subject, Sequence[str]],
+    cause: str = "",
+    *,
+    is_untested: Callable[[StoredFinding], bool] = lambda _: False,
 ) -> None:
     """Store the results of checking client hosts.
 
@@ -95,10 +101,16 @@ def remember_hosts(
         sentences: For each subject that was checked, one sentence for each problem. No sentence means that the subject
             is in order, which closes its earlier problems.
         cause: A code for the kind of problem, which is stored in each finding; empty for none.
+        is_untested: Tells whether the check has left out what an earlier problem is about, which then stays.
     """
-    findings = tuple(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
+    memory = recall_if_readable(history, cluster_id, now)
+    earlier = (problem.finding for problem in unclosed_problems(memory.observations))
+    findings = (
+        *(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject]),
+        *(finding for finding in earlier if finding.subject in sentences and is_untested(finding)),
+    )
     observation = Observation(at=now, scope=Scope(subjects=frozenset(sentences)), findings=findings)
-    remember(history, cluster_id, recall_if_readable(history, cluster_id, now), [observation])
+    remember(history, cluster_id, memory, [observation])
 
 
 def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
