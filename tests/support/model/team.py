@@ -54,7 +54,7 @@ class TrueHost:
 
 
 class Team:
-    """`orders` has two client hosts, and `billing` one. The crypto users' passwords are in Secrets Manager."""
+    """`orders` has two client hosts, and `billing`, which may be parked, one. Passwords are in Secrets Manager."""
 
     def __init__(self, walk, setting):
         self.cloud = walk.cloud
@@ -66,6 +66,8 @@ class Team:
         self.secrets.secrets = {f"hsm/{user}": {"AWSCURRENT": ADMIN_PASSWORD} for user in ("admin", *USERS)}
         clusters = {FIRST_HOST: self.orders, SECOND_HOST: self.orders, self.billing.host: self.billing}
         self.hosts = {name: self.new_host(cluster) for name, cluster in clusters.items()}
+        self.ca_file = self.folder / "ca.pem"
+        self.ca_file.write_text(_authority("customer").pem)
         signed = Certificates(cluster=_cluster_certificate())
         for cluster_id, cluster in self.cloud.held.items():
             self.cloud.held[cluster_id] = replace(cluster, certificates=signed)
@@ -153,7 +155,8 @@ class Member(Machine):
         places = {user: Source(SourceKind.SECRETS_MANAGER, (f"hsm/{user}",)) for user in ("admin", *USERS)}
         sections = {
             cluster.cluster_id: ClusterEntry(
-                clients=tuple(name for name, host in self.hosts.items() if host.cluster is cluster)
+                clients=tuple(name for name, host in self.hosts.items() if host.cluster is cluster),
+                **({"min_hsms": 0, "min_azs": 2} if cluster is self.team.billing else {}),
             )
             for cluster in self.plane.true.values()
         }
@@ -161,6 +164,7 @@ class Member(Machine):
             self.context,
             clients=tuple(ClientEntry(name=name, host="" if name == LOCAL else name) for name in self.hosts),
             cluster=sections,
+            customer_ca=self.team.ca_file,
             password=places.pop(USERS[0]),
             passwords=places,
         )

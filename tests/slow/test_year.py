@@ -1,0 +1,17 @@
+"""Whole years of a team on the model of `tests/support/year`. `-rP` prints the events and the five counts."""
+
+from __future__ import annotations
+
+import pytest
+from support.year.judge import COUNTS
+from support.year.year import live_through
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("number", [0, 1])
+def test_in_a_year_nothing_goes_wrong(number, scale, seed):
+    year = live_through(max(30, round(365 * scale)), seed + number)
+    for name, times in (*sorted(year.events.items()), *((count, year.judge.counts[count]) for count in COUNTS)):
+        print(f"{times:>7,} {name}")  # noqa: T201 - the figures of the manual
+    assert year.judge.verdicts == []
