@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from hsmctl.access.library_start import LibraryStarts, is_untried_start, untested_library
@@ -65,6 +66,8 @@ if TYPE_CHECKING:
 
 FIXED_BY_ADDRESSES = (ClientAspect.ADDRESSES, ClientAspect.PORT, ClientAspect.CONFIGURATION, ClientAspect.OTHER_CLUSTER)
 """The `what` of the findings that are fixed by writing the HSMs' addresses again."""
+_NEED_FILES = (ClientAspect.CA, ClientAspect.CERTIFICATE, ClientAspect.CONNECTION)
+"""The `what` of the findings that follow if the login cannot read a file."""
 BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The cluster states in which no client can connect, because the cluster has no certificate yet."""
 
@@ -115,7 +118,7 @@ class ClientChecks(Service):
             if handover.left_ids or handover.leaves_one_hsm:  # nothing is stored here either
                 return tuple(_excused_by(handover, finding) for finding in findings)
         if connect_until is not None:
-            self._store_problems(cluster, state.host, findings)
+            self._store_problems(cluster, state.host, findings, lacks_access=_is_closed_to_login(state, cluster))
             self.use(KeyAvailability).remember(cluster, [state])
         return findings
 
@@ -203,7 +206,9 @@ class ClientChecks(Service):
         except Conflict:
             return None
 
-    def _store_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
+    def _store_problems(
+        self, cluster: Cluster, host: str, findings: Sequence[ClientFinding], *, lacks_access: bool = False
+    ) -> None:
         """Store a host's problems for `status`, which replaces those of the last check.
 
         They are stored under two subjects, and an empty list closes a subject's earlier problems. `Topic.CLIENT` gets
@@ -212,6 +217,9 @@ class ClientChecks(Service):
 
         A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
         cluster, unless it is listed for this one.
+
+        Args:
+            lacks_access: Whether this machine's login cannot read cloudhsm-cli's files. Another login may.
         """
         client_subject = Subject(Topic.CLIENT, host)
         addresses_subject = Subject(Topic.ADDRESSES, host)
@@ -223,6 +231,10 @@ class ClientChecks(Service):
                 error for error in errors if error.what != ClientAspect.CONNECTION
             ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
+        own_errors = [
+            error for error in errors if lacks_access and error.what in _NEED_FILES and error.component == "cli"
+        ]
+        own_sentences = [f"client {host}: {error.says}" for error in own_errors]
         sentences = {client_subject: failures}
         is_untested = partial(is_untried_start, findings)
         for finding in findings:
@@ -237,8 +249,14 @@ class ClientChecks(Service):
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
             sentences = {client_subject: [], addresses_subject: []}
             is_untested = partial(is_untried_start, ())
+            own_sentences = []
         remember_hosts(
-            self.connection.history, cluster.cluster_id, self.clock.now(), sentences, is_untested=is_untested
+            self.connection.history,
+            cluster.cluster_id,
+            self.clock.now(),
+            sentences,
+            is_untested=is_untested,
+            own_sentences=own_sentences,
         )
 
     def _collect_findings(
@@ -483,6 +501,13 @@ def _unusable_pair(findings: Sequence[ClientFinding]) -> str:
     """Return why cloudhsm-cli cannot use its client certificate or key; empty if nothing is known against them."""
     errors = (finding for finding in findings if finding.component == "cli" and finding.level is FindingLevel.BAD)
     return next((error.says for error in errors if error.what == ClientAspect.CERTIFICATE), "")
+
+
+def _is_closed_to_login(state: ClientState, cluster: Cluster) -> bool:
+    """Return whether cloudhsm-cli's configuration names a file that the login cannot read."""
+    components = (component for component in state.components if component.name == "cli")
+    entries = (entry for component in components for entry in cluster_entries(component, cluster.cluster_id))
+    return any(state.unreadable & {entry.ca_file, *chain(*entry.tls_pairs)} for entry in entries)
 
 
 def _is_setup_error(finding: ClientFinding) -> bool:

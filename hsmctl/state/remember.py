@@ -7,7 +7,7 @@ stored once, however it was asked for.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -22,10 +22,12 @@ from hsmctl.state.rules.observation import (
     Sighting,
     StoredFinding,
     Subject,
+    Whose,
     cut_off_finding,
     sentence_finding,
 )
 from hsmctl.state.rules.open_problems import compact, unclosed_problems
+from hsmctl.state.rules.ownership import failed_attempt
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
@@ -94,6 +96,7 @@ def remember_hosts(
     cause: str = "",
     *,
     is_untested: Callable[[StoredFinding], bool] = lambda _: False,
+    own_sentences: Collection[str] = (),
 ) -> None:
     """Store the results of checking client hosts.
 
@@ -102,6 +105,7 @@ def remember_hosts(
             is in order, which closes its earlier problems.
         cause: A code for the kind of problem, which is stored in each finding; empty for none.
         is_untested: Tells whether the check has left out what an earlier problem is about, which then stays.
+        own_sentences: Those that are about this machine's access to the host. With one, only its own problems end.
     """
     memory = recall_if_readable(history, cluster_id, now)
     earlier = (problem.finding for problem in unclosed_problems(memory.observations))
@@ -109,7 +113,11 @@ def remember_hosts(
         *(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject]),
         *(finding for finding in earlier if finding.subject in sentences and is_untested(finding)),
     )
-    observation = Observation(at=now, scope=Scope(subjects=frozenset(sentences)), findings=findings)
+    findings = tuple(
+        replace(finding, whose=Whose.OBSERVER) if finding.says in own_sentences else finding for finding in findings
+    )
+    subjects = frozenset(map(failed_attempt, sentences) if own_sentences else sentences)
+    observation = Observation(at=now, scope=Scope(subjects=subjects), findings=findings)
     remember(history, cluster_id, memory, [observation])
 
 

@@ -115,6 +115,7 @@ FAULTS = {
     "old password file": Fault("observer", old_password_file),
     "missing password file": Fault("observer", missing_password_file),
     "SSH key": Fault("observer", lack("SSH key")),
+    "right to read": Fault("observer", lack("right to read"), CLIENT_CHECK),
     "IAM role": Fault("observer", lack("IAM role")),
 }
 
@@ -177,6 +178,15 @@ def test_a_machine_without_access_closes_no_failed_check(lacking):
         colleague.lacks.add(lacking)
         run(colleague, SYNC_CHECK)
         assert any("sync check: incomplete" in says for says in alarms(finder))
+
+
+def test_a_login_that_cannot_read_a_hosts_files_closes_none_of_its_problems():
+    with two_machines() as (finder, colleague):
+        host_fault("wrong CA", SECOND_HOST)(finder)
+        run(finder, CLIENT_CHECK)
+        colleague.lacks.add("right to read")
+        run(colleague, CLIENT_CHECK)
+        assert alarms(finder)
 
 
 def test_each_host_with_a_wrong_ca_needs_a_check_of_its_own():

@@ -95,7 +95,7 @@ class Member(Machine):
         super().__init__(team.folder / name, cloud, team.bucket, MachineClock(cloud.timeline), USERS, team.setting)
         self.team = team
         self.lacks = set()
-        """Any of `SSH key`, `VPN` and `IAM role`."""
+        """Any of `SSH key`, `VPN`, `IAM role` and `right to read`."""
         self.typed = ADMIN_PASSWORD
         self.hosts = dict(team.hosts)
         if is_client:
@@ -217,7 +217,10 @@ class _Clients(MemoryClients):
         self.hosts[host] = true_host.addresses
         self.cluster_id = true_host.cluster.cluster_id
         self.ca = true_host.ca
-        return super().inspect(host)
+        state = super().inspect(host)
+        if "right to read" in self._member.lacks:
+            return replace(state, ca_files={}, unreadable=frozenset(state.ca_files))
+        return state
 
     def configure(self, host, component, options):
         name, *values = options
