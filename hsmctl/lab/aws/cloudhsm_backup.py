@@ -17,6 +17,7 @@ from hsmctl.lab.aws.cloudhsm_request import ServiceContext, filter_records, inva
 from hsmctl.lab.aws.cloudhsm_state import BackupRecord, ClusterRecord, RegionRecord, new_id
 from hsmctl.lab.aws.cloudhsm_tag import parse_tag_list, tag_list
 from hsmctl.lab.aws.json_model import Members, standard_regions
+from hsmctl.lab.hsm_processes import ProcessState
 
 DAY = 86_400.0
 KEPT_DELETED = 3_600.0
@@ -36,10 +37,12 @@ _FILTERS: Mapping[str, Callable[[BackupRecord], str | None]] = {
 def take_backup(context: ServiceContext, cluster: ClusterRecord) -> None:
     """Create a backup, as CloudHSM does at activation and when an HSM is added or removed (user guide, backups).
 
-    Uses the first ACTIVE HSM that can be read; if none can, no backup is created.
+    Uses the first ACTIVE HSM that works; if none does, no backup is created.
     """
     backup_id = new_id("backup")
-    if not any(context.processes.back_up(hsm.hsm_id, backup_id) for hsm in cluster.active_hsms):
+    failed = (ProcessState.DEAD, ProcessState.UNRESPONSIVE)
+    working = (hsm for hsm in cluster.active_hsms if context.processes.state(hsm.hsm_id) not in failed)
+    if not any(context.processes.back_up(hsm.hsm_id, backup_id) for hsm in working):
         return
     context.region.backups[backup_id] = BackupRecord(
         backup_id=backup_id,

@@ -23,6 +23,8 @@ from support.lab.emulated_aws import (
     refusal,
 )
 
+from hsmctl.lab.hsm_processes import ProcessState
+
 pytestmark = pytest.mark.extended
 
 DAY = 86_400
@@ -58,6 +60,16 @@ def test_backups_are_taken_when_the_cluster_changes(aws: EmulatedAws, hsms: Boto
     assert hsms.describe_backups(Shared=True)["Backups"] == []
     pages = list(hsms.get_paginator("describe_backups").paginate(PaginationConfig={"PageSize": 2}))
     assert [backup for page in pages for backup in page["Backups"]] == taken
+
+
+@pytest.mark.parametrize("state", [ProcessState.DEAD, ProcessState.UNRESPONSIVE])
+def test_a_failed_hsm_is_not_backed_up(aws, hsms, state):
+    cluster_id = active(aws, hsms)
+    (hsm_id,) = aws.processes.states
+    aws.processes.states[hsm_id] = state
+    aws.processes.back_up = lambda *_: True
+    hsms.delete_hsm(ClusterId=cluster_id, HsmId=hsm_id)
+    assert len(backups(hsms)) == 1
 
 
 def test_a_backup_is_copied_to_another_region(aws: EmulatedAws, hsms: BotoClient) -> None:
