@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
@@ -24,8 +24,9 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, remaining_deletions
-from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys, remaining_hsms
-from hsmctl.cluster.safety_checks import Waivers
+from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
+from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.net.client_paths import ClientPathReader
 from hsmctl.net.rules.last_path import ClientPath, no_client_cut_off
@@ -65,13 +66,13 @@ class ReachCheck(Service):
         else:
             paths = self.use(ClientPathReader).read_paths(cluster)
         all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving_hsm_ids(step, plan)]
+        staying_ids = cache(partial(self._staying_ids, cluster, all_leaving))
         steps = list(plan.steps)
         for index, step in enumerate(plan.steps):
             leaving = _leaving_hsm_ids(step, plan)
             zones = _new_zones(plan.steps[:index])
             if paths and leaving and _needs_check(cluster, all_leaving, zones):
-                remaining = remaining_hsms(cluster, all_leaving)
-                check = no_client_cut_off(cluster.cluster_id, paths, all_leaving, remaining, zones)
+                check = no_client_cut_off(cluster.cluster_id, paths, all_leaving, staying_ids(), zones)
                 steps[index] = _with_check(step, check.waived_by(waivers.get(SafetyCheck.REACH, "")), leaving)
         return replace(plan, steps=tuple(steps), warnings=(*plan.warnings, *_zone_warnings(cluster, paths, new_zones)))
 
@@ -100,7 +101,11 @@ class ReachCheck(Service):
         if planned.waived or not _needs_check(cluster, leaving, ()):
             return replace(planned, holds=True)
         paths = self.use(ClientPathReader).read_paths(cluster)
-        return no_client_cut_off(cluster.cluster_id, paths, leaving, remaining_hsms(cluster, leaving))
+        return no_client_cut_off(cluster.cluster_id, paths, leaving, self._staying_ids(cluster, leaving))
+
+    def _staying_ids(self, cluster: Cluster, leaving: Sequence[str]) -> list[str]:
+        unhealthy = self.use(SafetyChecks).known_unhealthy(cluster)
+        return [hsm.hsm_id for hsm in staying_hsms(cluster, leaving, unhealthy)]
 
 
 def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[str]) -> bool:

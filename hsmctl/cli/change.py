@@ -490,7 +490,7 @@ def _duration_note(elapsed: timedelta, usual: timedelta | None) -> str:
 OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
     "--allow-outage": (SafetyCheck.SIZE,),
     "--allow-single-az": (SafetyCheck.ZONES,),
-    "--allow-unequal": (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS),
+    "--allow-unequal": (SafetyCheck.COUNTS,),
     "--allow-last-copy": (SafetyCheck.LAST_COPY,),
     "--allow-unreachable": (SafetyCheck.REACH,),
     ALLOW_STALE: (SafetyCheck.CLIENT_VERSIONS,),

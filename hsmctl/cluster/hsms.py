@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
@@ -56,6 +57,7 @@ from hsmctl.cluster.rules.hsm_steps import (
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
+from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
@@ -123,7 +125,7 @@ class Hsms(Service):
         key_counts: Mapping[str, float] = {}
         if has_keys(cluster):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
-        change = scale_change(cluster, wanted, key_counts)
+        change = scale_change(cluster, wanted, key_counts, self.unhealthy_ids(cluster))
         total = sum(wanted.values())
         size = FinalSize(total=total, allow_degraded=waivers.get(SafetyCheck.HEALTHY))
         removed_ids = {hsm.hsm_id for hsm in change.remove}
@@ -151,6 +153,13 @@ class Hsms(Service):
         return self.plan_of_steps(
             title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings
         )
+
+    def unhealthy_ids(self, cluster: Cluster) -> frozenset[str]:
+        """Return the HSMs that are known to be unhealthy, for choosing which to delete and in which order."""
+        if not has_keys(cluster):
+            return frozenset()
+        read = partial(self.use(SafetyChecks).known_unhealthy, cluster)
+        return self.account.read_once(("unhealthy HSMs", cluster.cluster_id), read)
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
@@ -260,8 +269,8 @@ class Hsms(Service):
     ) -> tuple[Step, ...]:
         """Return the steps that check and delete these HSMs; if none remains, one more waits for the backup.
 
-        A cluster without HSMs is later restored from the backup of the HSM that was deleted last. So HSMs whose
-        creation failed, which hold no keys, are then deleted first.
+        A cluster without HSMs is later restored from the backup of the HSM that was deleted last. So the HSMs that
+        work are deleted last. If none does, no new backup is awaited.
 
         Args:
             keep: By zone, the number of HSMs that remain at the end.
@@ -271,12 +280,11 @@ class Hsms(Service):
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
         to_nothing = not sum(keep.values()) and has_keys_on_hsms(cluster)
-        if to_nothing and len(hsms) > 1:
-            hsms = sorted(hsms, key=lambda hsm: not hsm.creation_failed)
-            removal = replace(removal, last=hsms[-1].hsm_id)
+        working = staying_hsms(cluster, (), self.unhealthy_ids(cluster))
+        hsms = sorted(hsms, key=lambda hsm: (hsm in working, not hsm.creation_failed))
         preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
         steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
-        if to_nothing:
+        if to_nothing and working:
             return (*steps, wait_backup_step(cluster))
         return steps
 
@@ -313,14 +321,17 @@ class Hsms(Service):
             warnings += quota_warnings
         if joining and total > DOCUMENTED_MAX_HSMS:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MAX_HSMS} HSMs for a cluster and may refuse more")
-        if leaving and len(leaving) == total and has_keys_on_hsms(cluster):
+        if any(step.action == ClusterAction.WAIT_BACKUP for step in steps):
             warnings += (
                 "without HSMs no client can use the keys; "
                 + Command("cluster scale", cluster=SAME_CLUSTER, options={"--to": str(total)})
                 + " restores them from the backup",
                 "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
             )
-        if total - len(leaving) == 1 and has_keys(cluster):
+        failed_count = 0
+        if leaving:
+            failed_count = len(failed_hsm_ids(cluster, self.unhealthy_ids(cluster)) - {hsm.hsm_id for hsm in leaving})
+        if total - len(leaving) - failed_count == 1 and has_keys(cluster):
             warnings.append(ONE_HSM_WARNING)
         cost = self._cost_change_text(joining - len(leaving))
         return self.connection.plan(
@@ -625,6 +636,7 @@ def wanted_counts(
     preferred: Collection[str] = (),
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
+    unhealthy: Collection[str] = (),
 ) -> Mapping[str, int]:
     """Return the number of HSMs that each zone should have, for the option `--to` or `--per-az`.
 
@@ -642,7 +654,7 @@ def wanted_counts(
         check_size(cluster, per_zone * len(cluster.subnets))
         return dict.fromkeys(cluster.subnets, per_zone)
     check_size(cluster, total or 0)
-    return balanced_counts(cluster, total or 0, preferred, blocked, avoided)
+    return balanced_counts(cluster, total or 0, preferred, blocked, avoided, unhealthy)
 
 
 def check_size(cluster: Cluster, total: int) -> None:

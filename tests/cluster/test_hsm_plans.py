@@ -120,10 +120,10 @@ TRIPS = (
     ),
     Trip(
         lambda outside: outside.estate.keys.update({"hsm-ddddddddddd": (9.0,)}),
-        SafetyCheck.MOST_KEYS,
-        "hsm-ddddddddddd holds 9, the others 5",
-        "another HSM",
-        waivers={SafetyCheck.COUNTS: "told to", SafetyCheck.MOST_KEYS: "told to"},
+        SafetyCheck.LAST_COPY,
+        "hsm-ddddddddddd counts 4 more keys",
+        "keep the HSM",
+        waivers={SafetyCheck.COUNTS: "told to"},
     ),
 )
 
@@ -133,7 +133,10 @@ def test_each_safety_check_fails_alone_with_its_reason_and_fix(trip: Trip, tmp_p
     outside = world.World(plane=world.FakePlane(trip.cluster()))
     connection = outside.hsmctl(world.aws_context(), folder=tmp_path)
     trip.bend(outside)
-    plan = guarded(connection, removal(connection, *trip.leaves, waivers=trip.waivers))
+    plan = removal(connection, *trip.leaves, waivers=trip.waivers)
+    if trip.key == SafetyCheck.LAST_COPY:
+        plan = with_guards(connection, plan, trip.waivers)
+    plan = guarded(connection, plan)
 
     assert {each.key for each in plan.unmet} == {trip.key}
     unmet = plan.unmet[0]
@@ -150,8 +153,8 @@ def test_unknown_key_counts_refuse_unless_waived(bend: Callable[[World], None], 
     outside, connection = opened(four(), tmp_path)
     bend(outside)
     unknown = {each.key for each in removal(connection, "hsm-ddddddddddd").unmet}
-    assert unknown == {SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS}
-    told = {SafetyCheck.COUNTS: "CloudWatch is down", SafetyCheck.MOST_KEYS: "CloudWatch is down"}
+    assert unknown == {SafetyCheck.COUNTS}
+    told = {SafetyCheck.COUNTS: "CloudWatch is down"}
     assert removal(connection, "hsm-ddddddddddd", waivers=told).unmet == ()
 
 
@@ -164,10 +167,10 @@ def test_a_copy_that_has_arrived_needs_no_waiver(tmp_path: Path) -> None:
 def test_a_reason_for_unknown_counts_does_not_cover_a_last_copy_that_they_show_later(tmp_path: Path) -> None:
     outside, connection = opened(four(), tmp_path)
     uncounted(outside)
-    waivers = {SafetyCheck.COUNTS: "no counts", SafetyCheck.MOST_KEYS: "no counts"}
+    waivers = {SafetyCheck.COUNTS: "no counts"}
     plan = removal(connection, "hsm-ddddddddddd", waivers=waivers)
     outside.estate.keys["hsm-ddddddddddd"] = (9.0,)
-    with pytest.raises(Conflict, match="more token keys"):
+    with pytest.raises(Conflict, match="would destroy 4 keys"):
         run(connection, plan)
 
 
@@ -300,8 +303,9 @@ def test_an_unhealthy_hsm_is_replaced_after_the_new_one_is_active(tmp_path: Path
     sick = replace(cluster.hsms[0], state=HsmState.DEGRADED)
     outside, connection = opened(replace(cluster, hsms=(sick, *cluster.hsms[1:])), tmp_path)
     outside.estate.keys[HSMS[0]] = ()
-    told = {SafetyCheck.COUNTS: "it is dead", SafetyCheck.MOST_KEYS: "it is dead"}
+    told = {SafetyCheck.COUNTS: "it is dead"}
     plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[0], told, keep_ip=False)
+    plan = with_guards(connection, plan, told)
     assert plan.unmet == ()
     assert run(connection, plan) == [
         ClusterAction.CREATE_HSM,
@@ -515,9 +519,9 @@ def replacing_one_that_lacks_a_key(folder: Path):
     outside = World()
     connection = outside.hsmctl(world.aws_context(), folder=folder)
     outside.estate.keys[HSMS[1]] = [4.0] * 30
-    waivers = {SafetyCheck.COUNTS: "it lacks a key"}
+    waivers = {SafetyCheck.COUNTS: "it lacks a key", SafetyCheck.LAST_COPY: "no password is stored"}
     plan = connection.use(Hsms).plan_replace(connection.account.cluster_or_only(None), HSMS[1], waivers, keep_ip=False)
-    return outside, connection, plan
+    return outside, connection, with_guards(connection, plan, waivers)
 
 
 def test_a_replacement_with_allow_unequal_does_not_wait_for_the_hsm_that_it_replaces(tmp_path: Path) -> None:

@@ -8,22 +8,19 @@ from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied
-from hsmctl.base.evidence import Failed, Ok
-from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.base.evidence import Ok
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import (
     Removal,
     caught_up,
     equal_counts,
-    most_keys_remain,
-    with_old_counts,
     zones_left,
 )
 from hsmctl.cluster.safety_checks import SafetyChecks
 
 A, B, C = HSMS
 REMOVING_A = Removal(hsm_ids=frozenset({A}), keep={})
-AWAITING_COUNTS = {**REMOVING_A.inputs, "awaits_counts": ""}
 
 
 def repeat(world, key, inputs):
@@ -44,16 +41,9 @@ def test_a_check_that_is_not_about_keys_reads_no_counts():
     assert repeat(world, SafetyCheck.SIZE, REMOVING_A.inputs).holds
 
 
-def test_the_last_hsm_waits_for_no_counts():
-    world = World()
-    world.plane.held[CLUSTER] = replace(three_hsms(), hsms=three_hsms().hsms[:1])
-    repeat(world, SafetyCheck.MOST_KEYS, AWAITING_COUNTS)
-    assert world.clock.monotonic() == 0
-
-
 def test_the_wait_for_counts_ends_when_every_hsm_has_a_new_one():
     world = World()
-    assert repeat(world, SafetyCheck.MOST_KEYS, AWAITING_COUNTS).holds
+    world.hsmctl().use(SafetyChecks).await_counts(three_hsms(), NOW)
     assert world.clock.monotonic() == 60
 
 
@@ -93,20 +83,3 @@ def test_equal_last_counts_of_a_busy_cluster_can_hide_a_gap():
 @pytest.mark.parametrize("new_ids", [(), (C,)], ids=["it is not ACTIVE yet", "it has no count yet"])
 def test_a_new_hsm_has_not_caught_up_before_it_is_counted(new_ids):
     assert not caught_up(new_ids, (A, B), Ok({A: samples(5), B: samples(5)}), NOW).holds
-
-
-def test_the_only_hsm_is_removed_without_counts():
-    cluster = replace(three_hsms(), hsms=three_hsms().hsms[:1])
-    unreadable = Failed(Denied("cloudwatch:GetMetricData", "not authorized"))
-    assert most_keys_remain(cluster, replace(REMOVING_A, last=A), unreadable, NOW).holds
-
-
-def test_an_hsm_with_a_count_is_not_called_uncounted_because_the_others_have_none():
-    check = most_keys_remain(three_hsms(), REMOVING_A, Ok({A: samples(5)}), NOW)
-    assert check.why == f"CloudWatch has no key count for {B}, {C}"
-
-
-def test_old_counts_that_show_a_last_copy_still_need_the_waiver_for_a_last_copy():
-    counts = {A: samples(6, 6), B: samples(5, 5), C: samples(5, 5)}
-    check = most_keys_remain(three_hsms(), REMOVING_A, Ok(counts), NOW)
-    assert with_old_counts(check, [B]).waiver == LAST_COPY_WAIVER

@@ -118,9 +118,9 @@ def test_the_hsm_with_the_most_keys_must_be_the_last_to_go(scene):
     without_owner = Scene(scene.walk, machine=1)
     line = "hsm remove {} {} {} --cluster orders --allow-outage x --allow-single-az x --allow-unequal x --dry-run"
     refused = without_owner.run(line.format(first, *others))
-    assert "holds more token keys" in refused.out + refused.err
+    assert "would destroy 1 key" in refused.out + refused.err
     in_order = without_owner.run(line.format(*others, first)).out
-    assert "holds more token keys" not in in_order
+    assert "would destroy 1 key" not in in_order
     assert "has already missed a key" in in_order
 
 

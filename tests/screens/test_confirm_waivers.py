@@ -167,7 +167,6 @@ def test_every_option_that_waives_is_the_one_that_its_interlock_names() -> None:
         safety_checks.enough_left(cluster_now, leaving),
         safety_checks.zones_left(cluster_now, leaving),
         key_count_checks.equal_counts(every, Ok({}), now),
-        key_count_checks.most_keys_remain(cluster_now, leaving, Ok({}), now),
         safety_checks.healthy(cluster_now, leaving, Ok(frozenset())),
         safety_checks.recent_backup(cluster_now, Ok(()), now),
         safety_checks.restorable(cluster_now, Ok(())),

@@ -11,9 +11,6 @@ from dataclasses import dataclass
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Plan, Precondition
 
-_COUNT_CHECKS = (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)
-"""The checks that compare only the number of keys on each HSM."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoldedChecks:
@@ -46,9 +43,9 @@ def fold_checks(plan: Plan) -> FoldedChecks:
     passing = [check for check in checks if check.holds and not check.fingerprint]
     partial = [check for check in passing if check.is_partial and not check.limit]
     if any(check.key == SafetyCheck.LAST_COPY for check in checks):
-        partial = [check for check in partial if check.key not in _COUNT_CHECKS]
+        partial = [check for check in partial if check.key != SafetyCheck.COUNTS]
     limits = [check.limit for check in passing if check.limit]
-    count_checks = [check for check in checks if check.key in _COUNT_CHECKS]
+    count_checks = [check for check in checks if check.key == SafetyCheck.COUNTS]
     if limits and count_checks and all(check.holds for check in count_checks):
         limits = [f"{limit} The counts agree." for limit in limits]
     return FoldedChecks(

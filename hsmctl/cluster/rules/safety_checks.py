@@ -8,6 +8,7 @@ two zones).
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
@@ -23,9 +24,8 @@ from hsmctl.base.settings.repairs import customer_ca_hint
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
-from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.storage import Hold, HoldsUnread
 from hsmctl.cluster.rules.count_gaps import (
     CountsByMinute,
@@ -35,6 +35,7 @@ from hsmctl.cluster.rules.count_gaps import (
     select_recent,
 )
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
+from hsmctl.cluster.rules.staying import staying_hsms
 from hsmctl.host.rules.client_check import ClientState, judge_release
 
 MOST_FRESH = timedelta(hours=26)
@@ -53,28 +54,25 @@ class Removal:
     """By zone, how many HSMs remain. Ids are not enough: CloudHSM can replace an HSM, which changes its id."""
     joining: Mapping[str, int] = field(default_factory=dict)
     """By zone, how many HSMs the plan adds before it removes the first; used only when the change is planned."""
-    last: str = ""
-    """If no HSM remains, the one that is deleted last: the cluster is restored from its backup."""
+    unhealthy: Collection[str] = ()
+    """The HSMs that CloudWatch reports as unhealthy; read anew for each check."""
 
     @property
     def inputs(self) -> dict[str, str]:
         """Return the stored form, for the check before a step; the HSMs in `joining` exist by then."""
         keep = tuple(f"{zone}={count}" for zone, count in sorted(self.keep.items()))
-        return _RemovalInputs(leaving=tuple(sorted(self.hsm_ids)), keep=keep, last=self.last or None).stored()
+        return _RemovalInputs(leaving=tuple(sorted(self.hsm_ids)), keep=keep).stored()
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
-        """Count the ACTIVE HSMs that remain in each zone."""
-        counts = {}
-        for zone, hsms in cluster.hsms_by_zone().items():
-            staying = [hsm for hsm in hsms if hsm.state is HsmState.ACTIVE and hsm.hsm_id not in self.hsm_ids]
-            count = len(staying) + self.joining.get(zone, 0)
-            counts[zone] = min(count, self.keep.get(zone, count))
-        return counts
+        """Count the HSMs that stay in each zone."""
+        staying = Counter(hsm.zone for hsm in staying_hsms(cluster, self.hsm_ids, self.unhealthy))
+        staying.update(self.joining)
+        return {zone: min(count, self.keep.get(zone, count)) for zone, count in staying.items()}
 
     def takes_active(self, cluster: Cluster) -> bool:
         """Return whether an ACTIVE HSM is removed, either by its id or because its zone keeps fewer HSMs."""
         names_active_hsm = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
-        return names_active_hsm or sum(self.left(cluster).values()) < len(cluster.active_hsms)
+        return names_active_hsm or sum(self.left(cluster).values()) < len(staying_hsms(cluster, (), self.unhealthy))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,7 +80,6 @@ class _RemovalInputs(Inputs):
     leaving: tuple[str, ...] = ()
     keep: tuple[str, ...] = ()
     """ZONE=COUNT for each zone."""
-    last: str | None = None
 
 
 def removal_of(inputs: Mapping[str, str]) -> Removal:
@@ -90,7 +87,7 @@ def removal_of(inputs: Mapping[str, str]) -> Removal:
     removal = _RemovalInputs.of(inputs)
     pairs = (pair.rpartition("=") for pair in removal.keep)
     keep = {zone: int(count) for zone, _, count in pairs}
-    return Removal(hsm_ids=frozenset(removal.leaving), keep=keep, last=removal.last or "")
+    return Removal(hsm_ids=frozenset(removal.leaving), keep=keep)
 
 
 def settled(cluster: Cluster) -> Precondition:
@@ -154,25 +151,31 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     enough_remain = sum(remaining.values()) >= 2 and len(remaining) >= 2
     if not linked_stores or removes_only_inactive or enough_remain:
         return replace(base, holds=True, why=stores_text or "no key store is linked")
-    return replace(base, why=f"{stores_text}; ACTIVE HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}")
+    return replace(base, why=f"{stores_text}; working HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}")
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
-    """Check that two ACTIVE HSMs remain."""
+    """Check that two working HSMs remain."""
     count = sum(leaving.left(cluster).values())
     takes_active = leaving.takes_active(cluster)
-    remaining = pluralize(count, "ACTIVE HSM")
+    unhealthy_ids = sorted({*leaving.unhealthy} - leaving.hsm_ids)
+    remaining = pluralize(count, "working HSM" if unhealthy_ids else "ACTIVE HSM")
     what = "no ACTIVE HSM is removed"
     if takes_active:
         what = f"{remaining} will remain (minimum 2)"
+    why = f"currently {len(cluster.active_hsms)}"
+    fix = "add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id)
+    if unhealthy_ids:
+        why = f"CloudWatch reports {', '.join(unhealthy_ids)} as unhealthy"
+        fix = "repair the cluster first: " + Command("status", cluster=cluster.cluster_id)
     return Precondition(
         key=SafetyCheck.SIZE,
         what=what,
         problem=f"{remaining} would remain (minimum 2)",
         holds=count >= 2 or not takes_active,
         inputs=leaving.inputs,
-        why=f"currently {len(cluster.active_hsms)}",
-        fix="add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id) + ", or " + waive("--allow-outage"),
+        why=why,
+        fix=fix + ", or " + waive("--allow-outage"),
         waiver="--allow-outage",
     )
 
@@ -182,7 +185,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
     Removing all HSMs passes here, because `enough_left` refuses that.
     """
-    zones_before = len(cluster.active_zones)
+    zones_before = len({hsm.zone for hsm in staying_hsms(cluster, (), {*leaving.unhealthy} - leaving.hsm_ids)})
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {pluralize(zones_after, 'AZ')}"
     if zones_after and zones_before > 1:
@@ -356,11 +359,6 @@ def has_keys_on_hsms(cluster: Cluster) -> bool:
     return has_keys(cluster) and any(not hsm.creation_failed for hsm in existing_hsms(cluster))
 
 
-def remaining_hsms(cluster: Cluster, leaving: Collection[str]) -> tuple[str, ...]:
-    """Return the ACTIVE HSMs that are not removed."""
-    return tuple(hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id not in leaving)
-
-
 def existing_hsms(cluster: Cluster, zone: str | None = None) -> tuple[Hsm, ...]:
     """Return the HSMs that exist or are being created, of one zone if it is given."""
     deletion_states = (HsmState.DELETED, HsmState.DELETE_IN_PROGRESS)
@@ -404,7 +402,7 @@ def equal_counts(
         return unreadable(base, samples)
     counts = _current_counts(samples.value, active_ids, now)
     if uncounted_ids := {*active_ids} - counts.keys():
-        return _unknown_without_count(base, uncounted_ids)
+        return replace(base, unknown=True, why=f"CloudWatch has no key count for {', '.join(sorted(uncounted_ids))}")
     gaps = present_gaps(counts, now)
     recent_samples = select_recent({hsm_id: samples.value[hsm_id] for hsm_id in active_ids}, now)
     last_counts = latest_common_counts(recent_samples)
@@ -451,106 +449,9 @@ def caught_up(new_ids: Sequence[str], old_ids: Sequence[str], samples: Outcome[S
     return replace(base, holds=True)
 
 
-def most_keys_remain(cluster: Cluster, leaving: Removal, samples: Outcome[Samples], now: datetime) -> Precondition:
-    """Check that no removed HSM has more keys than every remaining HSM, and so the last copy of some.
-
-    If all of several HSMs are removed, `leaving.last` counts as remaining, because the cluster is restored from its
-    backup.
-
-    The check fails if a removed HSM is ahead of each remaining one; only --allow-last-copy waives that. It is unknown,
-    and refuses, if an HSM has no recent count or such a lead is doubtful; --allow-unequal waives only this case.
-    Otherwise it holds, but is marked unknown if the counts move so much that they could hide a small loss.
-    """
-    base = Precondition(
-        key=SafetyCheck.MOST_KEYS,
-        what="the remaining HSMs hold at least as many token keys",
-        problem="an HSM to be removed holds more token keys than the remaining ones",
-        holds=False,
-        grade=Grade.INFERRED,
-        inputs=leaving.inputs,
-        fix="remove another HSM first: " + Command("hsm list", cluster=SAME_CLUSTER),
-    )
-    ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
-    # If only DEGRADED HSMs remain, the cluster goes on with their keys and is not restored from a backup.
-    remaining = {*remaining_hsms(cluster, leaving.hsm_ids)} or ids_with_keys - leaving.hsm_ids
-    if not remaining and len(ids_with_keys) > 1:
-        remaining = ids_with_keys & {leaving.last}
-    if not remaining:
-        return replace(base, holds=True, why="no HSM remains")
-    waivable_check = replace(base, waiver="--allow-unequal", fix="wait for the metrics, or " + waive("--allow-unequal"))
-    if isinstance(samples, Failed):
-        return unreadable(waivable_check, samples)
-    removed = (ids_with_keys & leaving.hsm_ids) - remaining
-    if not removed:
-        return replace(base, holds=True, why="AWS could not create it, so it holds no keys")
-    counts = _current_counts(samples.value, removed | remaining, now)
-    uncounted_ids = (removed | remaining) - counts.keys()
-    fuller_hsms = []
-    smallest_visible_gap = 1
-    # An HSM that has stopped reporting is judged by its last counts.
-    for hsm_id, removed_counts in counts_by_minute(
-        samples.value, sorted(removed & latest_hsm_counts(samples.value).keys())
-    ).items():
-        gaps = [present_gap(removed_counts, counts[other_id], now) for other_id in remaining & counts.keys()]
-        smallest_visible_gap = max([smallest_visible_gap, *(gap.smallest for gap in gaps)])
-        # Each gap is how far a remaining HSM is behind this one; the smallest is the lead over all of them.
-        if lead := min((gap.size for gap in gaps), default=0):
-            count = latest_hsm_counts(samples.value)[hsm_id]
-            fuller_hsms.append(f"{hsm_id} holds {count}, the others {count - lead}")
-        elif gaps and all(gap.size or gap.is_doubtful for gap in gaps):
-            uncounted_ids.add(hsm_id)
-    if fuller_hsms:
-        fix = (
-            "remove another HSM, follow the steps of "
-            + Command("sync check", cluster=cluster.cluster_id)
-            + ", or "
-            + waive(LAST_COPY_WAIVER)
-            + " if you accept losing keys"
-        )
-        return replace(base, why="; ".join(fuller_hsms), fix=fix, waiver=LAST_COPY_WAIVER)
-    if uncounted_ids:
-        return _unknown_without_count(waivable_check, uncounted_ids)
-    if smallest_visible_gap > 1:
-        why = f"the counts can miss a gap of fewer than {smallest_visible_gap:,} keys"
-        return replace(base, holds=True, unknown=True, why=why)
-    return replace(base, holds=True)
-
-
-def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
-    """Make a planned `most_keys_remain` wait for new counts before the deletion.
-
-    This is for a deletion before which hsmctl cannot list all keys. Only the counts can show that such keys would be
-    lost, and the counts that were read for the plan may be older than the loss.
-
-    Args:
-        unchecked_reason: The operator's reason for going on if no new counts arrive; it may be empty.
-    """
-    new_counts = "CloudWatch to count the keys again, which takes a few minutes"
-    check = check.with_inputs(CheckMarks(awaits_counts=unchecked_reason, waits_for=new_counts))
-    if not check.holds:
-        return check
-    why = "still to be checked: the deletion waits a few minutes for counts that are newer than its start"
-    what = "the remaining HSMs held at least as many token keys when last counted"
-    return replace(check, what=what, unknown=True, why=why)
-
-
 def counted_before(since: datetime, hsm_ids: Collection[str], samples: Samples, now: datetime) -> list[str]:
     """Return the HSMs that report counts, but none yet for a minute that began at `since` or later."""
     return [hsm_id for hsm_id, counts in _current_counts(samples, hsm_ids, now).items() if max(counts) < since]
-
-
-def with_old_counts(check: Precondition, hsm_ids: Sequence[str]) -> Precondition:
-    """Turn a passed `most_keys_remain` into unknown if the counts of `hsm_ids` are older than the operation."""
-    if not hsm_ids or not check.holds:
-        return check
-    return replace(
-        check,
-        holds=False,
-        unknown=True,
-        why=f"CloudWatch has no key count for {', '.join(hsm_ids)} that is newer than the start of the operation",
-        fix="try again later, or " + waive("--allow-unequal"),
-        waiver="--allow-unequal",
-    )
 
 
 def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -> Mapping[str, CountsByMinute]:
@@ -561,7 +462,3 @@ def _current_counts(samples: Samples, hsm_ids: Collection[str], now: datetime) -
 
 def _counts_text(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{hsm_id} {count}" for hsm_id, count in sorted(counts.items()))
-
-
-def _unknown_without_count(base: Precondition, hsm_ids: Collection[str]) -> Precondition:
-    return replace(base, unknown=True, why=f"CloudWatch has no key count for {', '.join(sorted(hsm_ids))}")

@@ -10,10 +10,11 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from hsmctl.aws.cluster import Cluster, Hsm, HsmState
+from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict
 from hsmctl.cluster.rules.safety_checks import existing_hsms
+from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +64,13 @@ def balanced_counts(
     preferred: Collection[str] = (),
     blocked: Mapping[str, int] | None = None,
     avoided: Collection[str] = (),
+    unhealthy: Collection[str] = (),
 ) -> dict[str, int]:
     """Spread `total` HSMs evenly over the zones with as few changes as possible; return counts by zone.
 
     The HSMs are dealt out one by one, each to the zone that has got the fewest. A tie goes to the zone that has the
     most HSMs today, so that existing HSMs stay. For example, 4 HSMs for zones that now have 0, 2 and 1 give 1, 2 and 1.
+    A cluster that shrinks keeps its working HSMs before the failed ones, even if that is uneven.
 
     Raises Conflict if the cluster has no subnets.
 
@@ -83,29 +86,45 @@ def balanced_counts(
             "an HSM needs a subnet",
             Command("cluster show", cluster=SAME_CLUSTER),
         )
-    active_counts = Counter(hsm.zone for hsm in cluster.active_hsms)
+    active_counts = Counter(hsm.zone for hsm in staying_hsms(cluster, (), unhealthy))
     blocked_clients = Counter(blocked)
     fullest = sorted(
         counts,
         key=lambda zone: (-counts[zone], -active_counts[zone], blocked_clients[zone], zone not in preferred, zone),
     )
     usable_counts = Counter(hsm.zone for hsm in existing_hsms(cluster) if not hsm.creation_failed)
+    sheds_failed = total < usable_counts.total() and bool(failed_hsm_ids(cluster, unhealthy))
     balanced = dict.fromkeys(counts, 0)
     for _ in range(total):
         with_room = [zone for zone in fullest if zone not in avoided or balanced[zone] < usable_counts[zone]]
+        if sheds_failed:
+            with_room = [zone for zone in with_room if balanced[zone] < active_counts[zone]] or [
+                zone for zone in with_room if balanced[zone] < usable_counts[zone]
+            ]
         balanced[min(with_room, key=lambda zone: balanced[zone])] += 1
     return balanced
 
 
-def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str, float] | None = None) -> ScaleChange:
+def scale_change(
+    cluster: Cluster,
+    wanted: Mapping[str, int],
+    keys: Mapping[str, float] | None = None,
+    unhealthy: Collection[str] = (),
+) -> ScaleChange:
     """Choose the HSMs to add and remove to reach the `wanted` counts by zone.
 
     An HSM that AWS could not create (`creation_failed`) does not count, and is always removed.
 
     Args:
-        keys: The number of token keys of each HSM, by its id. A zone gives up those with the fewest keys.
+        keys: The number of token keys of each HSM, by its id. A zone gives up its failed HSMs, and then those
+            with the fewest keys.
     """
     key_counts = keys or {}
+    working = staying_hsms(cluster, (), unhealthy)
+
+    def rank(hsm: Hsm) -> tuple[bool, float]:
+        return hsm in working, key_counts.get(hsm.hsm_id, 0.0)
+
     usable = {
         zone: [hsm for hsm in existing_hsms(cluster, zone) if not hsm.creation_failed] for zone in cluster.subnets
     }
@@ -116,17 +135,9 @@ def scale_change(cluster: Cluster, wanted: Mapping[str, int], keys: Mapping[str,
     remove = [hsm for hsm in existing_hsms(cluster) if hsm.creation_failed]
     for zone in sorted(missing):
         surplus = max(0, -missing[zone])
-        remove += sorted(usable[zone], key=lambda hsm: _removal_rank(hsm, key_counts))[:surplus]
-    # The HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
-    ordered = sorted(
-        _alternate_zones(remove), key=lambda hsm: (key_counts.get(hsm.hsm_id, 0.0), hsm.state is HsmState.ACTIVE)
-    )
-    return ScaleChange(add=add, remove=tuple(ordered))
-
-
-def _removal_rank(hsm: Hsm, keys: Mapping[str, float]) -> tuple[bool, float, str]:
-    """Sort key for removal: first HSMs that are not ACTIVE, then those with the fewest keys."""
-    return hsm.state is HsmState.ACTIVE, keys.get(hsm.hsm_id, 0.0), hsm.hsm_id
+        remove += sorted(usable[zone], key=lambda hsm: (rank(hsm), hsm.hsm_id))[:surplus]
+    # The working HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
+    return ScaleChange(add=add, remove=tuple(sorted(_alternate_zones(remove), key=rank)))
 
 
 def _alternate_zones(hsms: list[Hsm]) -> list[Hsm]:

@@ -62,6 +62,7 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.certificates import count_stored
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.evidence.deletion_search import DeletionSearch
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
@@ -309,9 +310,10 @@ class EvidenceChecks(Service):
         problems = open_problems(memory.observations, cluster, now)
         report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
         observation = observe_report(self._without_planned_addresses(cluster, report, began), problems, now)
+        missed_deletions = self.use(DeletionSearch).details(cluster, report.evidence, memory, deadline)
         observation = replace(
             self.with_deletions(cluster.cluster_id, observation, problems, deadline),
-            details=listing_details(report.evidence, began, now),
+            details=listing_details(report.evidence, began, now) | missed_deletions,
             follows=memory.position,
             position=memory.position + timedelta.resolution,
         )

@@ -411,12 +411,14 @@ class HsmRepairs(Service):
         joining = bought + Counter(other.zone for other in _being_created(faulty))
         removal = Removal(hsm_ids=frozenset({hsm.hsm_id}), keep=dict(keep), joining=dict(joining))
         keys = [SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.ZONES]
-        if keep.total() > 1:  # a cluster of one HSM keeps its size
+        has_other_failure = len(faulty.situation.failed_hsms) > 1
+        # A cluster of one HSM keeps its size, and beside another failure the last check demands two working HSMs.
+        if keep.total() > 1 and not has_other_failure:
             keys.append(SafetyCheck.SIZE)
         settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
         if _being_created(faulty):
             settled = settled.postponed("the HSM is not deleted")
-        if faulty.has_failed and new_zone not in (None, hsm.zone):  # applications need the new HSM in any case
+        if _is_urgent(faulty) and (new_zone != hsm.zone or has_other_failure):  # applications need the new HSM anyway
             checks = [check.postponed("the HSM is not deleted") for check in checks]
         last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)

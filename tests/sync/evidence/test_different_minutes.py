@@ -7,15 +7,17 @@ from datetime import timedelta
 from itertools import accumulate
 
 import pytest
-from support.world import CLUSTER, HSMS, NOW, three_hsms
+from support.sync.decision import decide
+from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Ok
 from hsmctl.cluster.rules.count_gaps import latest_common_counts, select_recent
-from hsmctl.cluster.rules.safety_checks import Removal, caught_up, equal_counts, most_keys_remain
+from hsmctl.cluster.rules.safety_checks import caught_up, equal_counts
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.removing.decision import RemovalCounts
 
 
 def reported(gaps, count=lambda age: 500, periods=(5, 5, 5), minutes=60):
@@ -56,12 +58,17 @@ def test_one_value_of_each_hsm_cannot_show_that_a_gap_lasts():
     assert equal_counts(HSMS, Ok(samples), NOW).unknown
 
 
+def extra_keys(hsm_id, samples):
+    (hsm,) = decide(hsm_id, ClusterEvidence(cluster_id=CLUSTER, active=HSMS), RemovalCounts(keys=samples)).hsms
+    return hsm.extra_keys
+
+
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("hsm_id", HSMS)
 def test_a_change_that_only_one_hsm_has_reported_yet_is_no_gap(step, hsm_id):
     samples = reported((0, 0, 0), lambda age: 500 + step * (age == 0))
     assert checked(samples).findings == ()
-    assert most_keys_remain(three_hsms(), Removal(hsm_ids=frozenset({hsm_id}), keep={}), Ok(samples), NOW).holds
+    assert not extra_keys(hsm_id, samples)
 
 
 @pytest.mark.parametrize("hours", [20, pytest.param(1000, marks=pytest.mark.slow)])
@@ -82,10 +89,8 @@ def test_changing_counts_raise_no_alarm_and_show_the_gap_that_the_check_names(st
 
 
 @pytest.mark.parametrize("periods", [(1, 1, 1), (5, 5, 5)])
-@pytest.mark.parametrize(("lead", "waiver"), [(0, "--allow-unequal"), (1, "--allow-last-copy")])
-def test_a_dead_hsm_is_judged_by_its_last_counts(lead, waiver, periods):
+@pytest.mark.parametrize("lead", [0, 1])
+def test_a_dead_hsm_is_judged_by_its_last_counts(lead, periods):
     samples = reported((-lead, 0, 0), lambda age: 500 - 9 * (age < 20), periods)
     samples[HSMS[0]] = [sample for sample in samples[HSMS[0]] if NOW - sample.at > timedelta(minutes=30)]
-    check = most_keys_remain(three_hsms(), Removal(hsm_ids=frozenset(HSMS[:1]), keep={}), Ok(samples), NOW)
-    assert not check.holds
-    assert check.waiver == waiver
+    assert extra_keys(HSMS[0], samples) == lead

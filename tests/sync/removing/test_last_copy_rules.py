@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.sample_cluster import CLUSTER, HSMS, NOW, three_hsms
+from support.sync.decision import copies_at_risk, decide, minutely
 
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.host.rules.reported import ReportedKey
@@ -25,19 +26,15 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
-from hsmctl.sync.rules.removing.last_copy import (
+from hsmctl.sync.rules.removing.decision import RemovalCounts
+from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
+from hsmctl.sync.rules.removing.listed_copies import (
     BUSY_PAUSES,
     PAUSES,
-    CopyAtRisk,
-    LastCopyInputs,
-    RemovalRisks,
     allowed_pauses,
-    copies_at_risk,
     is_at_risk,
-    no_last_copy,
     owners_worth_listing,
     uneven_copies,
-    unlisted_copies,
     user_remains,
     why_incomplete,
     without_outdated_holders,
@@ -117,12 +114,12 @@ def test_a_passed_check_of_users_does_not_outdate_the_holders_of_a_key():
 
 def test_a_reading_of_unknown_age_does_not_show_where_a_key_is():
     reading = replace(MISSING_KEY, hsms=(A,), holders=(B, C))
-    assert is_at_risk(problem(MISSING_KEY, reading=reading), [A], WHOLE_CLUSTER, NOW)
+    assert is_at_risk(problem(MISSING_KEY, reading=reading), [A], [B, C], NOW)
 
 
 def test_a_user_that_every_active_hsm_has_remains_if_a_degraded_hsm_can_be_the_one_without_it():
     evidence = replace(WHOLE_CLUSTER, active=(A, B), degraded=(C,))
-    assert user_remains("bob", {A: [BOB], B: [BOB]}, [A], evidence)
+    assert user_remains("bob", {A: [BOB], B: [BOB]}, [B], evidence)
 
 
 @pytest.mark.parametrize(
@@ -138,7 +135,7 @@ def test_a_user_that_every_active_hsm_has_remains_if_a_degraded_hsm_can_be_the_o
     ],
 )
 def test_only_a_new_key_that_the_answering_hsms_have_dropped_is_out_of_reach(finding, evidence, is_out_of_reach):
-    (copy,) = copies_at_risk([problem(finding)], judge(evidence), [A], NOW)
+    (copy,) = copies_at_risk(A, evidence, unshown=[problem(finding)])
     assert copy.is_out_of_reach is is_out_of_reach
 
 
@@ -148,35 +145,42 @@ def count_gap(metric, *hsm_ids):
     )
 
 
-def report_with(finding, evidence=WHOLE_CLUSTER):
-    return replace(judge(evidence), findings=(finding,))
+@pytest.mark.parametrize(
+    ("free_users", "evidence", "risks"),
+    [
+        pytest.param((9, 10, 10), ONE_HSM_DOWN, 1, id="all that remain have fewer users"),
+        pytest.param((9, 10, 10), replace(WHOLE_CLUSTER, users=None), 1, id="no users were listed"),
+        pytest.param((9, 10, 9), ONE_HSM_DOWN, 0, id="one that remains has as many"),
+        pytest.param((9, 10, 10), WHOLE_CLUSTER, 0, id="a listing of all HSMs overrules counts"),
+    ],
+)
+def test_counts_show_the_last_copy_of_an_unlisted_user(free_users, evidence, risks):
+    counts = RemovalCounts(
+        free_users={hsm_id: minutely(free, free) for hsm_id, free in zip(HSMS, free_users, strict=True)}
+    )
+    assert len(copies_at_risk(A, evidence, counts)) == risks
 
 
 @pytest.mark.parametrize(
-    ("gap", "evidence", "risks"),
+    ("gap", "has_missed_key"),
     [
-        pytest.param(count_gap(USER_METRIC, B, C), ONE_HSM_DOWN, 1, id="all that remain have fewer users"),
-        pytest.param(count_gap(USER_METRIC, B), ONE_HSM_DOWN, 0, id="one that remains has as many"),
-        pytest.param(count_gap(USER_METRIC, B, C), WHOLE_CLUSTER, 0, id="a listing of all HSMs overrules counts"),
-        pytest.param(count_gap(KEY_METRIC, B, C), ONE_HSM_DOWN, 0, id="the gap is one of keys"),
-        pytest.param(count_gap(USER_METRIC), replace(ONE_HSM_DOWN, unhealthy=(B, C)), 0, id="no HSM is named"),
+        (count_gap(KEY_METRIC, A), True),
+        (count_gap(KEY_METRIC, B), False),
+        (count_gap(USER_METRIC, A), False),
+        (replace(count_gap(KEY_METRIC, A), cause="being copied"), False),
     ],
 )
-def test_counts_show_the_last_copy_of_an_unlisted_user(gap, evidence, risks):
-    assert len(list(copies_at_risk([], report_with(gap, evidence), [A], NOW))) == risks
-
-
-@pytest.mark.parametrize(("metric", "risks"), [(KEY_METRIC, 1), (USER_METRIC, 0)])
-def test_only_a_lasting_gap_of_keys_shows_that_an_hsm_has_missed_a_key(metric, risks):
-    assert len(list(unlisted_copies([], report_with(count_gap(metric, A)), [A], ["bob"]))) == risks
+def test_only_a_lasting_gap_of_its_keys_shows_that_an_hsm_has_missed_a_key(gap, has_missed_key):
+    (hsm,) = decide(A, WHOLE_CLUSTER, findings=[gap]).hsms
+    assert hsm.has_missed_key is has_missed_key
 
 
 @pytest.mark.parametrize(
     "finding", [NEW_KEY, replace(MISSING_KEY, is_partial=False)], ids=["it was new", "only an attribute differed"]
 )
 def test_a_key_that_was_never_missing_does_not_accuse_the_hsm_that_is_down(finding):
-    report = judge(replace(ONE_HSM_DOWN, keys=(KEK,)))
-    assert not list(unlisted_copies([problem(finding)], report, [A], ["bob"]))
+    (hsm,) = decide(A, replace(ONE_HSM_DOWN, keys=(KEK,)), problems=[problem(finding)]).hsms
+    assert not hsm.has_missed_key
 
 
 def why_incomplete_without(user, reason, *, accepted=False):

@@ -186,9 +186,9 @@ def test_a_key_is_not_looked_for_among_the_users_of_each_hsm(world, stored):
     assert last_copy_check(world, stored).holds
 
 
-def test_without_a_stored_login_unreadable_counts_are_left_to_the_check_of_the_counts(world):
+def test_unreadable_counts_clear_nothing(world):
     world.estate.keys_error = Denied("cloudwatch:GetMetricData", "not authorized")
-    assert last_copy_check(world, world.context).holds
+    assert last_copy_check(world, world.context).waiver == "--allow-unequal"
 
 
 def test_a_listing_that_lacks_announced_keys_refuses_the_removal(world, stored):

@@ -29,7 +29,7 @@ from hsmctl.state.rules.observation import Observation, Scope, StoredFinding, ke
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.past_check import Cell, PastCheck, PastDifference, PastReplica
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.removing.last_copy import is_at_risk, user_remains
+from hsmctl.sync.rules.removing.listed_copies import is_at_risk, user_remains
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 UNEQUAL = "--allow-unequal test"
@@ -204,6 +204,17 @@ def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world,
         list(connection.operations.resume(operation_id, playbook_of(connection, "cluster"), confirmed=True))
 
 
+def test_the_count_check_of_an_earlier_release_still_waits_before_the_surplus_is_judged(world, stored, tmp_path):
+    has_an_unlisted_key(world)
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], {})
+    delete, wait = plan.steps
+    most_keys = Precondition(key="richest", what="", holds=True, inputs={"awaits_counts": ""})
+    world.clock.sleep = counting_a_loss(world)
+    with pytest.raises(Conflict, match="would destroy 1 key"):
+        run(connection, replace(plan, steps=(replace(delete, preconditions=(most_keys,)), wait)))
+
+
 def test_a_plan_without_the_check_is_checked_when_it_runs(world, stored, tmp_path):
     connection = world.hsmctl(stored, folder=tmp_path)
     list_keys(world, "sole", "lacking")
@@ -323,14 +334,15 @@ RISKS_OF_REMOVING_A = {
 
 @pytest.mark.parametrize(("reported", "at_risk"), RISKS_OF_REMOVING_A.values(), ids=RISKS_OF_REMOVING_A)
 def test_a_key_is_at_risk_until_it_is_shown_on_an_hsm_that_remains(reported, at_risk):
-    assert is_at_risk(reported, [A], EVIDENCE, NOW) is at_risk
+    assert is_at_risk(reported, [A], [B, C], NOW) is at_risk
 
 
-def test_a_holder_does_not_count_if_it_is_unhealthy_was_seen_long_ago_or_may_be_the_one_deleted():
-    reported = problem(missing((B,), (A, C)))
-    assert is_at_risk(reported, [A], replace(EVIDENCE, unhealthy=(C,)), NOW)
-    assert is_at_risk(reported, [A], EVIDENCE, NOW + timedelta(days=2))
-    assert is_at_risk(reported, ["hsm-replaced"], EVIDENCE, NOW)
+def test_a_holder_counts_only_if_it_stays():
+    assert is_at_risk(problem(missing((B,), (A, C))), [A], [B], NOW)
+
+
+def test_a_holder_does_not_count_if_it_was_seen_long_ago():
+    assert is_at_risk(problem(missing((B,), (A, C))), [A], [B, C], NOW + timedelta(days=2))
 
 
 def add_bob(world, hsm_ids=HSMS):
@@ -461,7 +473,7 @@ def test_a_reading_must_show_a_user_in_each_role_and_agree_that_it_differs(roles
     for hsm_id, role in zip(HSMS, roles, strict=True):
         if role:
             users[hsm_id].append(HsmUser(name="bob", role=role, locked="false", coverage="full"))
-    assert user_remains("bob", users, [A], EVIDENCE) is remains
+    assert user_remains("bob", users, [B, C], EVIDENCE) is remains
 
 
 def test_a_key_that_the_other_hsms_list_does_not_keep_a_dead_hsm(world, stored):
@@ -509,6 +521,18 @@ def has_an_unlisted_key(world):
     world.estate.keys = dict.fromkeys(HSMS, (2.0,) * 20)
 
 
+def counting_a_loss(world):
+    """Return a sleep after which the counts show that only the second HSM still has a key."""
+    sleep = world.clock.sleep
+    world.estate.now = world.clock.now
+
+    def count_the_loss(seconds):
+        world.estate.keys.update({hsm_id: (2.0,) * 19 + (1.0,) for hsm_id in HSMS if hsm_id != SICK})
+        sleep(seconds)
+
+    return count_the_loss
+
+
 def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored):
     assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     has_an_unlisted_key(world)
@@ -523,15 +547,8 @@ def test_a_deletion_waits_for_counts_that_show_the_loss_of_an_unlisted_key(world
     has_an_unlisted_key(world)
     connection = world.hsmctl(stored, folder=tmp_path)
     plan = removal(connection, waivers)
-    sleep = world.clock.sleep
-
-    def count_the_loss(seconds):
-        world.estate.keys.update({hsm_id: (2.0,) * 19 + (1.0,) for hsm_id in HSMS if hsm_id != SICK})
-        sleep(seconds)
-
-    world.clock.sleep = count_the_loss
-    world.estate.now = world.clock.now
-    with pytest.raises(Conflict, match="holds more token keys"):
+    world.clock.sleep = counting_a_loss(world)
+    with pytest.raises(Conflict, match="would destroy 1 key"):
         run(connection, plan)
 
 
@@ -627,4 +644,3 @@ def test_counts_that_can_miss_a_gap_are_shown_only_in_wide_if_all_keys_were_list
     assert "?" not in planned(world, stored, f"hsm remove {SICK}").out
     out = planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     assert "? no ACTIVE HSM stays behind" in out
-    assert "? the remaining HSMs hold" in out

@@ -17,6 +17,7 @@ from support.answers.situations import (
     miss_counted_key,
     miss_key,
 )
+from support.sync.decision import copies_at_risk
 from support.world import CLUSTER, HSMS, NOW
 
 from hsmctl.base.errors import ExitCode
@@ -24,9 +25,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import ListedKeyCount, Method, Observation, Scope, SeenKey, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
-from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS, hsms_that_missed_keys, last_unlisted_owners
-from hsmctl.sync.rules.removing.last_copy import unlisted_copies, unlisted_owners
+from hsmctl.sync.rules.removing.listed_copies import unlisted_owners
 
 A, B, C = HSMS
 UNEQUAL = ("--allow-unequal", "test", "--dry-run")
@@ -163,5 +163,4 @@ def test_a_missing_key_that_the_reached_hsms_have_was_missed_by_the_one_that_is_
     key = ReportedKey(reference="0x1", label="kek", coverage=coverage)
     evidence = ClusterEvidence(cluster_id=CLUSTER, active=HSMS, connected=connected, keys=(key,))
     finding = replace(MISSING, key=SeenKey(label="kek", reference="0x1"), hsms=())
-    copies = unlisted_copies([OpenProblem(finding=finding, found_in=LOOK)], judge(evidence), [B], ["bob"])
-    assert len(list(copies)) == risks
+    assert len(copies_at_risk(B, evidence, problems=[OpenProblem(finding=finding, found_in=LOOK)])) == risks

@@ -54,7 +54,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
-from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, owner_names
+from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 from hsmctl.sync.rules.removing.last_counts import noted_counts
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts
 
@@ -585,19 +585,16 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
     keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
-    noted_since = max(situation.now - RECENT, situation.in_sync_at(hsm.hsm_id))
-    last_counts = noted_counts(situation.observations, hsm.hsm_id, noted_since)
-    if keys_at_risk or last_counts.is_at_risk or situation.counts_most_keys(leaving_ids):
-        kind = "user" if last_counts.extra_users else "key"
+    leaving = situation.as_leaving(hsm.hsm_id)
+    noted, _ = noted_counts(situation.observations, hsm.hsm_id, max(situation.now - RECENT, leaving.in_sync_at))
+    if keys_at_risk or leaving.extra_keys or leaving.extra_users or noted.is_at_risk:
+        kind = "user" if leaving.extra_users else "key"
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
         support = _support_step(situation, why)
         return *_mark_due(add, check, support)[:2], replace(support, due=True)
-    if situation.unlisted_owners and last_counts.needs_listing:
+    counts_suffice = leaving.has_equal_kms_counts and not situation.copies_at_risk(leaving_ids)
+    if situation.unlisted_owners and (noted.needs_listing or (leaving.has_missed_key and not counts_suffice)):
         return _mark_due(add, check, _listing_step(situation, leaving_ids))
-    if situation.unlisted_owners and hsm.hsm_id in hsms_that_missed_keys(situation.problems):
-        do_counts_agree = situation.unlisted_counts(leaving_ids).agree
-        if not situation.lists_all_but_kms or not do_counts_agree or situation.copies_at_risk(leaving_ids):
-            return _mark_due(add, check, _listing_step(situation, leaving_ids))
     repair, release, last_check = _repair_steps(faulty, waiting_advice(hsm, situation))
     if situation.actions.refused_at and situation.now - situation.actions.refused_at <= _REFUSAL_LASTS:
         status = Command("status", cluster=situation.cluster.cluster_id)

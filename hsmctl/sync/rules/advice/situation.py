@@ -23,9 +23,7 @@ from typing import Any
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
-from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.change.rules.interlock import LAST_COPY_WAIVER
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
@@ -33,7 +31,7 @@ from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.parking import return_from_parking
-from hsmctl.cluster.rules.safety_checks import Removal, most_keys_remain
+from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
@@ -43,7 +41,8 @@ from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
-from hsmctl.sync.rules.removing.last_copy import is_at_risk, uneven_copies
+from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
+from hsmctl.sync.rules.removing.listed_copies import is_at_risk, uneven_copies
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
 
 HOLD_SET = "hold-set"
@@ -305,7 +304,7 @@ class Situation:
 
     def remaining_hsms(self, leaving: Collection[str]) -> list[Hsm]:
         """Return the ACTIVE, healthy HSMs that would remain without the `leaving` ones."""
-        return [hsm for hsm in self.cluster.active_hsms if hsm.hsm_id not in (*leaving, *self.unhealthy)]
+        return staying_hsms(self.cluster, leaving, self.unhealthy)
 
     def added_for_repair(self, faulty: Collection[str]) -> set[str]:
         """Return the HSMs that a repair under way has added, if it replaces or has added one of the `faulty` ones.
@@ -360,7 +359,7 @@ class Situation:
 
         The removal guard decides that: a recent check must show it on a healthy HSM that remains.
         """
-        return not is_at_risk(problem, leaving, self._evidence(hsms), self.now)
+        return not is_at_risk(problem, leaving, [hsm.hsm_id for hsm in hsms], self.now)
 
     def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
         """Return the problems of keys and users whose last copy may be on a `leaving` HSM.
@@ -368,15 +367,22 @@ class Situation:
         New keys are left out, because the removal itself waits for them to be copied.
         """
         remaining = self.remaining_hsms(leaving)
-        unevenly_copied = uneven_copies(self.problems, self._evidence(remaining), len(leaving))
+        unevenly_copied = uneven_copies(self.problems, self._no_evidence, len(leaving))
         overdue = (problem for problem in unevenly_copied if not problem.finding.is_new)
         return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]
 
-    def counts_most_keys(self, leaving: Collection[str]) -> bool:
-        """Return whether a `leaving` HSM last counted more keys than all others, and so may have a last copy."""
-        removal = Removal(hsm_ids=frozenset(leaving), keep={})
-        # The guard names this waiver only when it refuses because of a possible last copy.
-        return most_keys_remain(self.cluster, removal, Ok(self.key_counts), self.now).waiver == LAST_COPY_WAIVER
+    def as_leaving(self, hsm_id: str) -> LeavingHsm:
+        """Return what the decision about last copies says of an HSM, from stored checks and recent counts alone."""
+        decision = RemovalDecision(
+            cluster=self.cluster,
+            counts={hsm_id: RemovalCounts(keys=self.key_counts)},
+            failed_ids=failed_hsm_ids(self.cluster, self.unhealthy),
+            now=self.now,
+            observations=self.observations,
+            problems=self.problems,
+            evidence=self._no_evidence,
+        )
+        return decision.hsms[0]
 
     def unlisted_counts(self, leaving: Collection[str]) -> UnlistedCounts:
         """Compare the numbers of unlisted keys on the `leaving` HSMs and the others, as the removal guard does."""
@@ -385,10 +391,9 @@ class Situation:
         remaining_ids = [hsm.hsm_id for hsm in self.remaining_hsms(leaving)]
         return compare_unlisted(self.problems, self.key_counts, leaving, remaining_ids, self.now)
 
-    def _evidence(self, hsms: Sequence[Hsm]) -> ClusterEvidence:
-        """Return minimal evidence in which only these HSMs are ACTIVE, for the rules of the removal guard."""
-        hsm_ids = tuple(hsm.hsm_id for hsm in hsms)
-        return ClusterEvidence(cluster_id=self.cluster.cluster_id, active=hsm_ids, hsms=self.cluster.hsms)
+    @property
+    def _no_evidence(self) -> ClusterEvidence:
+        return ClusterEvidence(cluster_id=self.cluster.cluster_id, active=())
 
     def _is_recent(self, observation: Observation) -> bool:
         return self.now - observation.at <= RECENT

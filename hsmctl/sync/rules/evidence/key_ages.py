@@ -25,7 +25,7 @@ from hsmctl.host.rules.user import FULL
 from hsmctl.state.rules.observation import Memory, StoredFinding, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel, KeyPast
-from hsmctl.sync.rules.evidence.key_events import logged_keys
+from hsmctl.sync.rules.evidence.key_events import handle_of, logged_keys
 from hsmctl.sync.rules.evidence.sightings import KeyIndex, seen_key
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 
@@ -53,6 +53,12 @@ class StoredKeyDigests:
     """The keys that all of these HSMs have or had."""
     others: Mapping[str, datetime | None]
     """The other keys, with the time after which they were made, if it is known."""
+    members: frozenset[str] = frozenset()
+    """The HSMs that were listed, DEGRADED ones too."""
+    handles: frozenset[int] = frozenset()
+    """The token keys that were the same on all of them, as audit logs name them."""
+    user_names: frozenset[str] = frozenset()
+    """The users that were the same on all of them."""
 
     def tells_age_of(self, key: ReportedKey, now: datetime) -> bool:
         """Return whether this listing has the key, or is so recent that a key which it lacks is new.
@@ -71,6 +77,9 @@ class StoredKeyDigests:
                 "hsms": sorted(self.hsms),
                 "complete": " ".join(sorted(self.complete)),
                 "others": self.others,
+                "members": sorted(self.members),
+                "handles": " ".join(f"{handle:x}" for handle in sorted(self.handles)),
+                "user_names": sorted(self.user_names),
             }
         )
 
@@ -87,7 +96,11 @@ def _split_digests(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-_FORM = StoredForm(StoredKeyDigests, types={"complete": _split_digests})
+def _split_handles(text: str) -> frozenset[int]:
+    return frozenset(map(handle_of, text.split()))
+
+
+_FORM = StoredForm(StoredKeyDigests, types={"complete": _split_digests, "handles": _split_handles})
 
 
 def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests | None:
@@ -117,12 +130,16 @@ def key_digests(evidence: ClusterEvidence, began: datetime) -> StoredKeyDigests 
             complete_keys.add(_digest(key))
         elif key.token:
             other_keys[_digest(key)] = age.made_after
+    same_keys = (key for key in evidence.keys if key.coverage == FULL and not key.differing)
     return StoredKeyDigests(
         at=began,
         users=frozenset(evidence.as_users),
         hsms=frozenset(evidence.active),
         complete=frozenset(complete_keys),
         others=other_keys,
+        members=frozenset(evidence.member_ids),
+        handles=frozenset(handle_of(key.reference) for key in same_keys),
+        user_names=frozenset(user.name for user in evidence.users or () if not user.troubles),
     )
 
 

@@ -72,7 +72,7 @@ def compare_unlisted(
         if lead := min(gap.size for gap in gaps):
             surplus[hsm_id] = lead
         if any(gap.size or gap.is_doubtful for gap in gaps):
-            doubt = f"another HSM counts fewer of them than {hsm_id}"
+            doubt = f"another HSM counts fewer keys than {hsm_id}"
         smallest = max(smallest, min(gap.smallest for gap in gaps))
     lags = (present_gap(counts[other_id], counts[hsm_id], now) for hsm_id in leaving for other_id in other_ids)
     is_behind = any(lag.size or lag.is_doubtful for lag in lags)

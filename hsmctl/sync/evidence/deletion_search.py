@@ -1,0 +1,95 @@
+"""Searches the audit logs for the deletions that failed HSMs have missed."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from datetime import datetime, timedelta
+from functools import partial
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import run_within
+from hsmctl.base.json_encoding import json_value
+from hsmctl.base.time_limit import deadline_for_extras
+from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
+from hsmctl.cluster.rules.log_search import key_and_user_searches
+from hsmctl.cluster.rules.staying import failed_hsm_ids
+from hsmctl.connection import Service
+from hsmctl.state.rules.observation import Memory
+from hsmctl.sync.evidence.earlier_counts import EarlierCounts
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
+from hsmctl.sync.rules.evidence.key_ages import StoredKeyDigests, last_key_digests
+from hsmctl.sync.rules.evidence.key_events import CLOCK_DIFFERENCE, handle_of
+from hsmctl.sync.rules.evidence.missed_deletions import (
+    MISSED_DELETIONS,
+    MissedDeletions,
+    logged_deletions,
+    missed_times,
+)
+
+_logger = logging.getLogger(__name__)
+_COUNT_BEFORE = timedelta(minutes=2)
+"""How long before a listing the count is taken with which later ones are compared."""
+
+
+class DeletionSearch(Service):
+    """Compares the last listing of all HSMs with one that misses the failed ones."""
+
+    def details(
+        self, cluster: Cluster, evidence: ClusterEvidence, memory: Memory, deadline: float | None
+    ) -> dict[str, object]:
+        """Return what a check stores of them. Nothing is read unless the host reaches just the working HSMs."""
+        failed_ids = failed_hsm_ids(cluster, evidence.unhealthy)
+        misses_only_failed = evidence.members - len(failed_ids) <= (evidence.connected or 0) < evidence.members
+        listing = last_key_digests(evidence, memory) if misses_only_failed else None
+        if listing is None or evidence.keys is None:
+            return {}
+        gone_keys = listing.handles - {handle_of(key.reference) for key in evidence.keys}
+        gone_users = listing.user_names - {user.name for user in evidence.users or ()}
+        if not gone_keys and not gone_users:
+            return {}
+        until = deadline_for_extras(self.clock, deadline)
+        search = partial(self._search, cluster, failed_ids, listing, gone_keys, gone_users)
+        try:
+            return {MISSED_DELETIONS: json_value(run_within(search, "AWS", clock=self.clock, deadline=until))}
+        except HsmctlError as error:
+            _logger.info("deletions were not searched: %s", error)
+            return {}
+
+    def _search(
+        self,
+        cluster: Cluster,
+        failed_ids: Collection[str],
+        listing: StoredKeyDigests,
+        gone_keys: frozenset[int],
+        gone_users: frozenset[str],
+    ) -> Mapping[str, MissedDeletions]:
+        request = LogRequest(
+            cluster_id=cluster.cluster_id,
+            since=listing.at - CLOCK_DIFFERENCE,
+            until=self.clock.now() + CLOCK_DIFFERENCE,
+            searches=key_and_user_searches(gone_keys, gone_users),
+        )
+        logs = self.use(AuditLogs).read(request, sorted(listing.members))
+
+        def missed(hsm_id: str, gone: Collection[int | str], metric: str, sign: int) -> tuple[datetime, ...]:
+            deleted: dict[int | str, datetime] = {}
+            for other_id, log in logs.items():
+                if other_id not in failed_ids and not log.doubt:
+                    deleted |= logged_deletions(log.entries, gone, listing.at)
+            if not deleted or logs[hsm_id].doubt:
+                return ()
+            counts = self.use(EarlierCounts).changes_since(cluster, hsm_id, metric, listing.at - _COUNT_BEFORE)
+            if counts is None:
+                return ()
+            followed = logged_deletions(logs[hsm_id].entries, gone, listing.at)
+            return missed_times(deleted, followed, [replace(count, value=sign * count.value) for count in counts])
+
+        return {
+            hsm_id: MissedDeletions(
+                keys=missed(hsm_id, gone_keys, KEY_METRIC, 1), users=missed(hsm_id, gone_users, USER_METRIC, -1)
+            )
+            for hsm_id in listing.members.intersection(failed_ids)
+        }

@@ -1,0 +1,334 @@
+"""Gathers the facts for the decision about last copies: a new sync check, earlier ones, and the counts."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import cache, cached_property, partial
+from itertools import count
+
+from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.command import SAME_CLUSTER, Command, join_text
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.evidence import Failed
+from hsmctl.base.progress import PROGRESS
+from hsmctl.base.text_format import pluralize
+from hsmctl.base.time_limit import end_of_limit, seconds_left
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
+from hsmctl.cluster.safety_checks import SafetyChecks
+from hsmctl.connection import Connection
+from hsmctl.host.rules.user import HsmUser
+from hsmctl.state.recall import recall
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import NEVER, Memory, Observation, Topic
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.evidence.earlier_counts import EarlierCounts
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.listing.owner_passwords import password_command
+from hsmctl.sync.replicas.each_hsm_check import ReadingsContradict, ReplicaCliChecks
+from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
+from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
+from hsmctl.sync.rules.removing.last_copy import RemovalRisks
+from hsmctl.sync.rules.removing.listed_copies import (
+    PAUSES,
+    allowed_pauses,
+    is_at_risk,
+    owners_worth_listing,
+    uneven_copies,
+    user_remains,
+    why_incomplete,
+    without_outdated_holders,
+)
+
+_logger = logging.getLogger(__name__)
+BEFORE_DELETION = "checked before the deletion"
+
+
+class LastCopySearch:
+    """One search for last copies.
+
+    It runs a sync check. If a key or user is not on every HSM, it reads the HSMs one by one, once, to see where it is.
+    While AWS may still be copying a key, it pauses and checks again. Health and counts are read after the listing,
+    which takes long.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        cluster: Cluster,
+        leaving: Collection[str],
+        levels: frozenset[EvidenceLevel],
+        *,
+        gains_hsm: bool,
+        is_preview: bool = False,
+    ) -> None:
+        """Run the search.
+
+        Args:
+            levels: The evidence that can be read without a prompt.
+            gains_hsm: Whether another HSM joins before the deletion.
+            is_preview: Whether to use only AWS and earlier checks. That never clears a deletion.
+        """
+        self._connection = connection
+        self._cluster = cluster
+        self._leaving = leaving
+        self._is_preview = is_preview
+        self._levels = frozenset({EvidenceLevel.CONTROL}) if is_preview else levels
+        self._lists_keys = EvidenceLevel.LOGIN in levels
+        self._began = connection.clock.now()
+        self._users_by_hsm: Mapping[str, Sequence[HsmUser]] = {}
+        self._failure = ""  # why the keys of every HSM that stays were not seen
+        self._obstacle = ""  # why the HSMs were not read one by one
+        self._check()
+        unshown = self._find_unshown()
+        decision = RemovalDecision(
+            cluster=self._cluster,
+            counts=self._read_counts(),
+            failed_ids=self._failed_ids,
+            now=connection.clock.now(),
+            observations=self._observations,
+            problems=self._problems,
+            evidence=self._report.evidence,
+            findings=self._report.findings,
+            unshown=unshown,
+            obstacle=self._obstacle,
+            gains_hsm=gains_hsm,
+        )
+        self.decision = replace(decision, counts={hsm.hsm_id: self._with_earlier_counts(hsm) for hsm in decision.hsms})
+        self._note_last_counts()
+
+    def risks(self) -> RemovalRisks:
+        """Return what the decision has found, with what a refusal needs to advise."""
+        evidence = self._report.evidence
+        copies = tuple(dict.fromkeys(self.decision.copies_at_risk(self._began)))
+        owners_to_list = owners_worth_listing(self.decision.unshown, evidence, self._obstacle)
+        if any(copy.is_unlisted for copy in copies):
+            owners_to_list = self.decision.unlisted_owners or owners_to_list
+        owners = evidence.unlisted_owners
+        rests_on_counts = self.decision.rests_on_counts
+        if self._is_preview:
+            owners = self.decision.unlisted_owners or ()
+            rests_on_counts = bool(owners) or not self._lists_keys
+        return RemovalRisks(
+            copies=copies,
+            basis=self._basis(),
+            backup=self._backup_sentence(),
+            failure=self._failure,
+            unlisted_owners=owners,
+            owners_to_list=owners_to_list,
+            obstacle=self._obstacle,
+            rests_on_counts=rests_on_counts,
+            password_command=password_command(self._connection, self._cluster.cluster_id, owners_to_list),
+        )
+
+    def faulty(self, hsm: Hsm, key_counts: Samples) -> FaultyHsm:
+        """Return a leaving HSM with what was done about it."""
+        return FaultyHsm(hsm, replace(self._situation, key_counts=key_counts))
+
+    @property
+    def unchecked_staying(self) -> str:
+        """Why the keys of the HSMs that stay are unknown without a stored login; empty if they are not."""
+        staying = staying_hsms(self._cluster, self._leaving, self._failed_ids)
+        if self._lists_keys or self._situation.were_keys_checked(staying):
+            return ""
+        return "hsmctl has no stored login, and no sync check has covered the other HSMs"
+
+    def _backup_sentence(self) -> str:
+        """Say which backup may have the keys of a failed HSM that leaves; nothing if there is no such HSM."""
+        hsm = next((hsm for hsm in self.decision.hsms if hsm.has_failed), None)
+        if hsm is None:
+            return ""
+        try:
+            return hsm.backup_sentence(self._connection.use(Backups).usable_backups(self._cluster.cluster_id))
+        except HsmctlError as error:
+            return f"The backups could not be read: {error.why}."
+
+    @cached_property
+    def _situation(self) -> Situation:
+        checks = self._connection.use(EvidenceChecks)
+        situation = checks.situation(self._cluster, self._report.evidence, self._observations)
+        return replace(situation, unhealthy=self._failed_ids)
+
+    def _find_unshown(self) -> list[OpenProblem]:
+        """Search until every uneven key and user is shown on an HSM that stays, or waiting cannot help.
+
+        What was once shown is safe from then on. Reading the HSMs one by one is slow, so it is done at most once, and
+        not at first for keys that are only being copied.
+        """
+        if self._is_preview:
+            overdue = (problem for problem in self._uneven_problems() if not problem.finding.is_new)
+            return [problem for problem in overdue if not self._is_shown(problem)]
+        first_round_by_key: dict[str, int] = {}  # by key reference, after how many pauses
+        safe_ids: set[str] = set()
+        has_read_each_hsm = False
+        for pauses in count():
+            for key in self._report.evidence.keys or ():
+                first_round_by_key.setdefault(key.reference, pauses)
+            # A busy cluster is always copying some key, so a key that appears during the search counts only later.
+            recently_created = {
+                reference
+                for reference, first_pause in first_round_by_key.items()
+                if first_pause and pauses - first_pause < PAUSES
+            }
+            uneven = [problem for problem in self._uneven_problems() if _reference(problem) not in recently_created]
+            are_new = all(problem.finding.is_new for problem in uneven)
+            if not has_read_each_hsm and (pauses >= PAUSES or not are_new):
+                has_read_each_hsm = True
+                self._read_each_hsm(uneven)
+                uneven_ids = {problem.finding.problem_id for problem in uneven}
+                uneven = [problem for problem in self._uneven_problems() if problem.finding.problem_id in uneven_ids]
+            safe_ids.update(problem.finding.problem_id for problem in uneven if self._is_shown(problem))
+            unshown = [problem for problem in uneven if problem.finding.problem_id not in safe_ids]
+            most_pauses = min((allowed_pauses(problem.finding, self._report) for problem in unshown), default=0)
+            if self._failure or pauses >= most_pauses:
+                break
+            PROGRESS.debug("waiting for AWS to copy %s", pluralize(len(unshown), "new key"))
+            self._connection.clock.sleep(self._connection.poll_interval)
+            self._check()
+        return unshown
+
+    def _check(self) -> None:
+        """Run a sync check, and then read which HSMs have failed, and the stored problems."""
+        connection = self._connection
+        cluster_id = self._cluster.cluster_id
+        self._report: CoverageReport
+        try:
+            deadline = end_of_limit(connection.clock)
+            self._report = connection.use(EvidenceChecks).check(self._cluster, self._levels, deadline=deadline)
+        except HsmctlError as error:
+            failures = {EvidenceLevel.HOST: str(error)}
+            self._report = judge(ClusterEvidence(cluster_id=cluster_id, active=(), failures=failures))
+        evidence = self._report.evidence
+        self._cluster = connection.account.cluster(cluster_id)
+        health = connection.use(SafetyChecks).unhealthy(self._cluster)
+        unhealthy = evidence.unhealthy if isinstance(health, Failed) else health.value
+        self._failed_ids = failed_hsm_ids(self._cluster, unhealthy)
+        if EvidenceLevel.LOGIN in self._levels:
+            excused_count = 0 if self._failed_ids.isdisjoint(self._leaving) else len(self._failed_ids)
+            self._failure = why_incomplete(self._report, excused_count)
+            self._failure = self._failure or evidence.failures.get(EvidenceLevel.CONTROL, "")
+        elif evidence.failures:
+            _logger.warning("could not check fully for a last copy: %s", "; ".join(evidence.failures.values()))
+        if isinstance(health, Failed) and not self._failure:
+            self._failure = str(health.error)
+        self._recall()
+
+    def _recall(self) -> None:
+        """Read the cluster's observations, including that of this check even if it could not be stored."""
+        now = self._connection.clock.now()
+        observations: Sequence[Observation] = ()
+        try:
+            observations = recall(self._connection.history, self._cluster.cluster_id, now).observations
+        except HsmctlError as error:
+            self._failure = self._failure or f"earlier checks cannot be read: {error}"
+        if self._report.observation:  # if it was stored too, having it twice changes nothing
+            observations = (*observations, self._report.observation)
+        self._observations = observations
+        self._problems = without_outdated_holders(open_problems(observations, self._cluster, now), observations)
+
+    def _uneven_problems(self) -> list[OpenProblem]:
+        return uneven_copies(self._problems, self._report.evidence, len(self._leaving))
+
+    def _is_shown(self, problem: OpenProblem) -> bool:
+        staying_ids = [hsm.hsm_id for hsm in staying_hsms(self._cluster, self._leaving, self._failed_ids)]
+        if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
+            return user_remains(problem.finding.name, self._users_by_hsm, staying_ids, self._report.evidence)
+        return not is_at_risk(problem, self._leaving, staying_ids, self._connection.clock.now())
+
+    def _read_each_hsm(self, problems: Sequence[OpenProblem]) -> None:
+        """Read the HSMs one by one and store the result. A login or host that has just failed is not tried again."""
+        evidence = self._report.evidence
+        topics = {problem.finding.subject.topic for problem in problems}
+        self._obstacle = self._failure
+        if evidence.unhealthy and not evidence.reaches_all:
+            self._obstacle = "an ACTIVE HSM does not answer"
+        if not self._lists_keys:
+            read = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "each-hsm"})
+            self._obstacle = "that needs a client host and a stored password, or " + read
+        try:
+            if Topic.USERS in topics and evidence.users is not None:
+                checks = self._connection.use(ReplicaCliChecks)
+                self._users_by_hsm = checks.users(self._cluster, seconds=seconds_left())
+            if Topic.KEYS in topics and not self._obstacle:
+                self._read_keys_of_each_hsm()
+        except HsmctlError as error:
+            self._obstacle = join_text(": ", (str(error), error.hint))
+        self._recall()
+
+    def _read_keys_of_each_hsm(self) -> None:
+        """Read once more if the applications of a busy cluster have spoiled the first reading."""
+        checks = self._connection.use(SyncChecks)
+        try:
+            checks.read_each_hsm(self._cluster, seconds=seconds_left())
+        except ReadingsContradict:
+            checks.read_each_hsm(self._cluster, seconds=seconds_left())
+
+    def _read_counts(self) -> dict[str, RemovalCounts]:
+        """Read the counts up to the last ones of each leaving HSM."""
+        cluster = self._cluster
+        reader = self._connection.use(EarlierCounts)
+        recent = cache(partial(reader.recent, cluster))
+
+        def read(hsm_id: str) -> RemovalCounts:
+            keys = recent(KEY_METRIC)
+            if hsm_id in self._failed_ids or not keys.get(hsm_id):
+                keys = reader.until_last_of(cluster, hsm_id, KEY_METRIC, keys)
+            if hsm_id not in self._failed_ids:
+                return RemovalCounts(keys=keys, free_users=self._report.evidence.series.get(USER_METRIC, {}))
+            free_users = reader.until_last_of(cluster, hsm_id, USER_METRIC, recent(USER_METRIC))
+            is_merged = partial(reader.is_last_merged, cluster, hsm_id)
+            failed = next(hsm for hsm in cluster.hsms if hsm.hsm_id == hsm_id)
+            replacements = {hsm.hsm_id: NEVER for hsm in self.faulty(failed, keys).replacements}
+            purchases = self._situation.actions.purchases
+            return RemovalCounts(
+                keys=keys,
+                free_users=free_users,
+                are_merged=is_merged(KEY_METRIC, keys) or is_merged(USER_METRIC, free_users),
+                replacements=replacements | {bought.hsm_id: bought.ended for bought in purchases if bought.replaces},
+            )
+
+        try:
+            return {hsm_id: read(hsm_id) for hsm_id in self._leaving}
+        except HsmctlError as error:
+            recent_keys = self._report.evidence.series.get(KEY_METRIC, {})
+            return dict.fromkeys(self._leaving, RemovalCounts(keys=recent_keys, error=str(error)))
+
+    def _with_earlier_counts(self, hsm: LeavingHsm) -> RemovalCounts:
+        if not hsm.may_have_stale_counts:
+            return hsm.counts
+        read = partial(self._connection.use(EarlierCounts).after_last_change, self._cluster, hsm.hsm_id)
+        try:
+            keys = read(KEY_METRIC, hsm.keys_cleared_at)
+            return replace(hsm.counts, earlier_keys=keys, earlier_free_users=read(USER_METRIC, hsm.in_sync_at))
+        except HsmctlError as error:
+            return replace(hsm.counts, error=str(error))
+
+    def _note_last_counts(self) -> None:
+        """Store how a silent HSM compares with all the others. A preview stores only a surplus."""
+        for hsm in self.decision.hsms:
+            if len(self._leaving) == 1 and hsm.is_silent and hsm.counts.keys.get(hsm.hsm_id) and not hsm.counts.error:
+                last_counts = hsm.last_counts()
+                if not self._is_preview or last_counts.extra_keys or last_counts.extra_users:
+                    note = last_counts.observation(hsm.hsm_id, self.decision.now)
+                    remember(self._connection.history, self._cluster.cluster_id, Memory(), [note])
+
+    def _basis(self) -> str:
+        """Say what the search has checked, or what it needs to check more."""
+        if self._is_preview:
+            return BEFORE_DELETION
+        if self._lists_keys:
+            return self._report.checked.removesuffix(".")
+        unchecked = "keys" if self._report.evidence.users is not None else "users and keys"
+        check = Command("sync check", cluster=SAME_CLUSTER)
+        return f"{unchecked} were not checked now, which needs a stored login and a client host; run " + check
+
+
+def _reference(problem: OpenProblem) -> str:
+    return problem.finding.key.reference if problem.finding.key else ""

@@ -1,0 +1,363 @@
+"""Decides whether deleting some HSMs may destroy the last copy of a key or user. Every command and the advice ask here.
+
+    no HSM stays                                                   at risk
+    a listed key or user is not shown on an HSM that stays         at risk (`listed_copies.py`)
+    the HSM counts more keys, or more users that nobody listed     at risk, unless known deletions explain that
+    it has missed a key, and some crypto users' keys are unlisted  at risk
+    it is silent, and an open problem hides a last copy            at risk
+    its counts cannot be compared                                  a doubt
+
+An HSM is *silent* if it has failed and the client host does not reach it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import cached_property
+
+from hsmctl.aws.cluster import Backup, Cluster, HsmState
+from hsmctl.aws.metrics import Samples
+from hsmctl.base.text_format import instant, pluralize, printable
+from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
+from hsmctl.cluster.rules.safety_checks import counted_before, newest_ready
+from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.host.rules.user import KMS_USER
+from hsmctl.state.rules.observation import NEVER, Observation, Topic
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.checking.required_keys import last_in_sync
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, SyncFinding
+from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions, stored_deletions
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, owner_names
+from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
+from hsmctl.sync.rules.removing.last_counts import CountsOverTime, LastCounts, noted_counts
+from hsmctl.sync.rules.removing.listed_copies import even_keys, is_gone, unlisted_owners
+from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
+
+
+@dataclass(frozen=True, kw_only=True)
+class RemovalCounts:
+    """What CloudWatch has told of all HSMs, up to the last counts of a leaving one."""
+
+    keys: Samples = field(default_factory=dict)
+    free_users: Samples = field(default_factory=dict)
+    earlier_keys: Samples = field(default_factory=dict)
+    """From that HSM's last change on; read only if it `may_have_stale_counts`."""
+    earlier_free_users: Samples = field(default_factory=dict)
+    are_merged: bool = False
+    """Whether its last counts are known only for a longer period, in which some count changed."""
+    replacements: Mapping[str, datetime] = field(default_factory=dict)
+    """As for `CountsOverTime.has_stand_in`."""
+    error: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RemovalDecision:
+    """The facts about one removal."""
+
+    cluster: Cluster
+    counts: Mapping[str, RemovalCounts]
+    """For each leaving HSM. The HSM that a parked cluster deletes last is not among them: its backup stays."""
+    failed_ids: Collection[str]
+    now: datetime
+    observations: Sequence[Observation]
+    problems: Sequence[OpenProblem]
+    evidence: ClusterEvidence
+    findings: Sequence[SyncFinding] = ()
+    unshown: Sequence[OpenProblem] = ()
+    """The problems whose key or user is not shown on an HSM that stays."""
+    obstacle: str = ""
+    """Why the HSMs were not read one by one."""
+    gains_hsm: bool = False
+    """Whether another HSM joins before the deletion."""
+
+    @cached_property
+    def staying_ids(self) -> set[str]:
+        """The HSMs on which the keys must be."""
+        return {hsm.hsm_id for hsm in staying_hsms(self.cluster, self.counts, self.failed_ids)}
+
+    @cached_property
+    def unlisted_owners(self) -> tuple[str, ...] | None:
+        """The crypto users whose keys are unknown; None if there are none, and empty if their names are unknown too."""
+        return unlisted_owners(self.evidence, self.observations, self.now)
+
+    @cached_property
+    def hsms(self) -> list[LeavingHsm]:
+        """The HSMs that are deleted."""
+        return [LeavingHsm(self, hsm_id, counts) for hsm_id, counts in sorted(self.counts.items())]
+
+    @property
+    def rests_on_counts(self) -> bool:
+        """Whether there may be keys that only the counts show."""
+        return self.evidence.keys is None or bool(self.evidence.unlisted_owners)
+
+    def why_counts_are_old(self, since: datetime | None) -> str:
+        """Say whose counts would not yet show the loss of an unlisted key just before that time; empty if none."""
+        for hsm in self.hsms:
+            if since and self.rests_on_counts and not hsm.is_silent:
+                late_ids = counted_before(since, {hsm.hsm_id, *self.staying_ids}, hsm.counts.keys, self.now)
+                if late_ids:
+                    return f"CloudWatch has no key count for {', '.join(late_ids)} that is newer than the start"
+        return ""
+
+    def copies_at_risk(self, began: datetime) -> Iterator[CopyAtRisk]:
+        """Yield what may be lost. A problem from before the search `began` is shown with its time."""
+        if not self.staying_ids and not self.gains_hsm:
+            says = "no working HSM would be left to keep the keys or to back them up"
+            yield CopyAtRisk(self.cluster.cluster_id, says, is_unlisted=True)
+        for hsm in self.hsms:
+            yield from hsm.copies_at_risk()
+        for problem in self.unshown:
+            finding = problem.finding
+            label = finding.key.label if finding.key else ""
+            name = label or finding.name or finding.says
+            if finding.key and finding.is_new and is_gone(finding.key, finding.subject, self.evidence):
+                says = (
+                    f"key {printable(label)} was new at {instant(problem.found_in.at)}, and the HSMs that "
+                    "answer do not list it: it was deleted since, or is only on an HSM that does not answer"
+                )
+                yield CopyAtRisk(name, says, is_out_of_reach=True)
+                continue
+            says = finding.says
+            if problem.found_in.at < began:
+                says += f" (seen {instant(problem.found_in.at)})"
+            yield CopyAtRisk(name, says, is_user=finding.subject.topic is Topic.USERS)
+
+
+@dataclass(frozen=True)
+class LeavingHsm:
+    """What only the counts and the open problems can say about one HSM of a removal."""
+
+    decision: RemovalDecision
+    hsm_id: str
+    counts: RemovalCounts
+
+    def copies_at_risk(self) -> Iterator[CopyAtRisk]:
+        """Yield what it may hold that nobody has listed on it."""
+        hsm_id = self.hsm_id
+        owners = self.decision.unlisted_owners
+        if self.extra_keys:
+            of_owners = f" of {owner_names(owners)}" if owners else ""
+            says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
+        yield from self._hidden_copies()
+        if owners is not None and self.has_missed_key:
+            says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
+        if self.extra_users:
+            yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
+
+    @cached_property
+    def extra_keys(self) -> int:
+        """How many more keys it has, or has had, than every HSM that stays."""
+        keys = self._keys.undeleted
+        comparisons = [self._compare(keys)]
+        if not self._are_all_keys_listed:
+            comparisons.append(self._compare(keys, self.decision.problems))
+        leads = [comparison.surplus.get(self.hsm_id, 0) for comparison in comparisons]
+        return max(*leads, keys.outgrown_surplus(self.keys_cleared_at), self._noted_extra_keys)
+
+    @cached_property
+    def extra_users(self) -> int:
+        """The same for users. A listing of all HSMs overrules the counts."""
+        evidence = self.decision.evidence
+        if evidence.users is not None and evidence.reaches_all:
+            return 0
+        users = self._users.undeleted
+        lead = self._compare(users).surplus.get(self.hsm_id, 0)
+        noted, noted_at = noted_counts(self.decision.observations, self.hsm_id, self.in_sync_at)
+        noted_lead = noted.extra_users + noted.deleted_users - self._users.deletions_counted_by(noted_at)
+        return max(lead, users.outgrown_surplus(self.in_sync_at), noted_lead)
+
+    @cached_property
+    def has_missed_key(self) -> bool:
+        """Whether it was out of step with the others, so that it may also have a key that they lack.
+
+        If a key that was reported missing is on all HSMs that the host reaches, it is missing on an unreached one, and
+        the host cannot tell which that is.
+        """
+        decision = self.decision
+        gaps = (finding for finding in decision.findings if finding.name == KEY_METRIC and finding.cause == LASTING_GAP)
+        if self.totals.is_behind or any(self.hsm_id in gap.hsms for gap in gaps):
+            return True
+        if self.hsm_id in hsms_that_missed_keys(decision.problems):
+            return True
+        if decision.evidence.reaches_all:
+            return False
+        same_keys = even_keys(decision.evidence)
+        findings = (problem.finding for problem in decision.problems if problem.finding.is_partial)
+        return any(finding.key and not finding.is_new and same_keys.same_as(finding.key) for finding in findings)
+
+    @cached_property
+    def has_equal_kms_counts(self) -> bool:
+        """Whether it lacks a listed key, only the keys of KMS are unlisted, and it has as many of these as the rest."""
+        decision = self.decision
+        was_read = self.is_silent or decision.evidence.keys is None or not decision.obstacle
+        return decision.unlisted_owners == (KMS_USER,) and bool(self._lacked_keys) and was_read and self.unlisted.agree
+
+    @property
+    def doubt(self) -> str:
+        """Why the counts say nothing about the keys that were not listed on it; empty if they do, or there are none."""
+        if self.counts.error or self._are_all_keys_listed or not self.decision.staying_ids:
+            return self.counts.error
+        if not self.has_failed:
+            return self.totals.doubt if self.is_counted else "CloudWatch has no recent key counts of these HSMs"
+        if self.counts.are_merged:
+            return f"CloudWatch has merged the old counts, and they changed around the failure of {self.hsm_id}"
+        lacks_stand_in = self._keys.was_counted_alone and not self._keys.has_stand_in(self.counts.replacements)
+        if not self.is_silent or lacks_stand_in:
+            return self.totals.doubt
+        return ""
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether AWS reports it as DEGRADED or unhealthy."""
+        return self.hsm_id in self.decision.failed_ids
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it has failed, and its keys were not listed."""
+        return self.has_failed and not self.decision.evidence.reaches_all
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether CloudWatch has a recent count of its keys."""
+        return self.decision.now - self._keys.last_at <= SETTLED
+
+    @property
+    def may_have_stale_counts(self) -> bool:
+        """Whether it may have gone on reporting after its failure, whose time AWS does not tell."""
+        if not self.has_failed or self._are_all_keys_listed or self._keys.last_at == NEVER:
+            return False
+        return self._is_degraded or self.decision.now - self._keys.last_at <= FRESH
+
+    @property
+    def awaits_first_counts(self) -> bool:
+        """Whether the HSMs that stay are all too new to be compared with it."""
+        staying_ids = self.decision.staying_ids
+        return self._keys.was_counted_alone and bool(staying_ids) and not any(map(self.counts.keys.get, staying_ids))
+
+    @cached_property
+    def in_sync_at(self) -> datetime:
+        """When a check of its keys and users last passed."""
+        return last_in_sync(self.decision.observations, (self.hsm_id,))
+
+    @property
+    def keys_cleared_at(self) -> datetime:
+        """When a check last ruled out an extra key. One that only counts some keys cannot."""
+        return self.in_sync_at if self.decision.unlisted_owners is None else NEVER
+
+    @cached_property
+    def totals(self) -> UnlistedCounts:
+        """How its number of keys compares with those of the HSMs that stay."""
+        return self._compare(self._keys)
+
+    @cached_property
+    def unlisted(self) -> UnlistedCounts:
+        """The same without the keys that a reading has listed."""
+        return self._compare(self._keys, self.decision.problems)
+
+    def last_counts(self) -> LastCounts:
+        """Return what to remember of a silent HSM."""
+        cannot_compare = bool(self.doubt) and not self.awaits_first_counts
+        return LastCounts(
+            own_keys=self._keys.last_value,
+            extra_keys=self.extra_keys,
+            extra_users=self.extra_users,
+            deleted_keys=self._keys.deletions_counted_by(self.decision.now),
+            deleted_users=self._users.deletions_counted_by(self.decision.now),
+            is_at_risk=any(self._hidden_copies()) or cannot_compare,
+            needs_listing=self.totals.is_behind and not self.has_equal_kms_counts,
+        )
+
+    def backup_sentence(self, backups: Sequence[Backup]) -> str:
+        """Name the newest backup from a time at which a failed HSM is known to have worked."""
+        cluster_id = self.decision.cluster.cluster_id
+        last_at = self._keys.last_at
+        has_fallen_behind = any(values and values[-1].at > last_at for values in self.counts.keys.values())
+        worked_at = self.in_sync_at
+        if self.decision.now - last_at > FRESH or (has_fallen_behind and not self._is_degraded):
+            worked_at = max(worked_at, last_at)
+        earlier_backups = [backup for backup in backups if backup.created and backup.created <= worked_at]
+        if backup := newest_ready(earlier_backups, cluster_id):
+            return f"The newest backup from before the failure is {backup.backup_id}."
+        if backup := newest_ready(backups, cluster_id):
+            return f"The newest backup, {backup.backup_id}, may be from after the failure."
+        return "The cluster has no READY backup."
+
+    @property
+    def _are_all_keys_listed(self) -> bool:
+        return self.decision.evidence.sees_every_key and not self.is_silent
+
+    @property
+    def _is_degraded(self) -> bool:
+        return any(hsm.hsm_id == self.hsm_id and hsm.state is HsmState.DEGRADED for hsm in self.decision.cluster.hsms)
+
+    @cached_property
+    def _keys(self) -> CountsOverTime:
+        counts = self.counts
+        return CountsOverTime(
+            self.hsm_id, self.decision.staying_ids, counts.keys, counts.earlier_keys, self._deletions.keys
+        )
+
+    @cached_property
+    def _users(self) -> CountsOverTime:
+        users = _negated(self.counts.free_users)
+        earlier_users = _negated(self.counts.earlier_free_users)
+        return CountsOverTime(self.hsm_id, self.decision.staying_ids, users, earlier_users, self._deletions.users)
+
+    @cached_property
+    def _deletions(self) -> MissedDeletions:
+        if self.is_silent:
+            return stored_deletions(self.decision.observations, self.hsm_id)
+        return MissedDeletions()
+
+    @cached_property
+    def _lacked_keys(self) -> set[object]:
+        problems = (problem for problem in self.decision.problems if not problem.vanished_in)
+        return {problem.finding.key for problem in problems if self.hsm_id in hsms_that_missed_keys([problem])}
+
+    def _compare(self, history: CountsOverTime, problems: Sequence[OpenProblem] = ()) -> UnlistedCounts:
+        if self.has_failed or not self.is_counted:
+            return history.compare_last(problems)
+        return compare_unlisted(problems, history.samples, (self.hsm_id,), history.staying_ids, self.decision.now)
+
+    @property
+    def _noted_extra_keys(self) -> int:
+        """What an earlier search has found, unless all its keys were listed since or its count has changed."""
+        if self._are_all_keys_listed and self.decision.evidence.reaches_all:
+            return 0
+        keys = self._keys
+        noted, noted_at = noted_counts(self.decision.observations, self.hsm_id, self.keys_cleared_at)
+        is_blurred = keys.was_counted_alone or self.counts.are_merged
+        if keys.last_value not in (None, noted.own_keys) and not (is_blurred and noted_at >= keys.last_at):
+            return 0
+        return noted.extra_keys + noted.deleted_keys - keys.deletions_counted_by(noted_at)
+
+    def _hidden_copies(self) -> Iterator[CopyAtRisk]:
+        """Yield what the open problems show to be at risk on a silent HSM, apart from a plain surplus."""
+        if not self.is_silent:
+            return
+        hsm_id = self.hsm_id
+        decision = self.decision
+        if not self.extra_keys and self._keys.would_lead(len(self._lacked_keys)):
+            yield CopyAtRisk(hsm_id, f"{hsm_id} lacked more keys than its last count shows", is_unlisted=True)
+        problems = [problem for problem in decision.problems if not problem.vanished_in]
+        user_findings = (problem.finding for problem in problems if problem.finding.subject.topic is Topic.USERS)
+        lacked_users = {finding.name for finding in user_findings if finding.is_partial and hsm_id in finding.hsms}
+        if self._users.would_lead(len(lacked_users)):
+            yield CopyAtRisk("", f"{hsm_id} lacked more users than its last count shows", is_user=True)
+        named_keys = {*self._lacked_keys, *(problem.finding.key for problem in decision.unshown)}
+        for problem in problems:
+            key = problem.finding.key
+            if key is None or key in named_keys or problem.finding.is_new or problem.deleted_in:
+                continue
+            if is_gone(key, problem.finding.subject, decision.evidence):
+                says = f"the HSMs that answer no longer list the key {printable(key.label)}"
+                yield CopyAtRisk(key.label, says, is_out_of_reach=True)
+
+
+def _negated(samples: Samples) -> Samples:
+    """Turn the numbers of free places for users into numbers that rise with the users."""
+    return {hsm_id: [replace(sample, value=-sample.value) for sample in values] for hsm_id, values in samples.items()}

@@ -1,0 +1,194 @@
+"""Every command that deletes an HSM, and the advice, agree on whether a last copy is at risk."""
+
+import re
+
+import pytest
+from support.model.last_copies import (
+    AT_RISK,
+    PAUSE,
+    SAFE,
+    falls_silent,
+    hides_logs,
+    is_checked,
+    is_dead,
+    others_delete,
+    playing,
+    waits,
+)
+from support.model.timeline import DAY
+
+from hsmctl.app.root import root
+from hsmctl.base.errors import ExitCode
+
+pytestmark = pytest.mark.extended
+
+SMALL = "--allow-outage test --allow-single-az test"
+DELETIONS = {
+    "hsm remove": "hsm remove {faulty}",
+    "hsm remove all": f"hsm remove {{faulty}} {{others}} {SMALL}",
+    "hsm replace": "hsm replace {faulty}",
+    "hsm replace --repair": "hsm replace {faulty} --repair --wait-for-copy 0s",
+    "cluster scale": f"cluster scale orders --to 1 {SMALL}",
+    "cluster scale to 0": f"cluster scale orders --to 0 {SMALL}",
+}
+UNEQUAL = "--allow-unequal test"
+RISK = re.compile("may hold the last copy|would destroy")
+
+
+def delete(scene, command, options=""):
+    others = " ".join(hsm_id for hsm_id in scene.cluster.hsms if hsm_id != scene.faulty)
+    line = DELETIONS[command].format(faulty=scene.faulty, others=others)
+    return scene.run(f"{line} {options} --confirm 4d5e6f")
+
+
+def names_risk(ran):
+    return bool(RISK.search(" ".join((ran.out + ran.err).split())))
+
+
+def test_these_are_all_verbs_that_can_give_up_a_last_copy():
+    verbs = set()
+    for noun_name in root.list_commands(None):
+        noun = root.get_command(None, noun_name)
+        for verb_name in noun.list_commands(None) if hasattr(noun, "list_commands") else ():
+            verb = noun.get_command(None, verb_name)
+            if verb.name == verb_name and any("--allow-last-copy" in option.opts for option in verb.params):
+                verbs.add(f"{noun.name} {verb_name}")
+    assert verbs - {"operation resume"} == {" ".join(line.split()[:2]) for line in DELETIONS.values()}
+
+
+@pytest.mark.sample(law=10, cases=["it is behind-hsm re*", "a deletion explains only one-hsm remove"])
+@pytest.mark.parametrize("command", DELETIONS)
+@pytest.mark.parametrize("scene_name", AT_RISK)
+def test_no_command_loses_a_last_copy(scene_name, command):
+    with playing(*AT_RISK[scene_name]) as scene:
+        last_copies = {*scene.cluster.last_copies(scene.faulty)} | scene.cluster.hsms[scene.faulty].users.keys() & {
+            "cu_new"
+        }
+        assert last_copies
+        for options in ("", UNEQUAL):
+            ran = delete(scene, command, options)
+            # Scaling chooses its HSMs, and may keep this one or restore the cluster from its backup.
+            if command.startswith("cluster scale") and not re.search(rf"1 delete {scene.faulty}", ran.out + ran.err):
+                kept_hsms = scene.cluster.hsms or dict(list(scene.cluster.former_hsms.items())[-1:])
+                assert scene.faulty in kept_hsms
+                if ran.code == ExitCode.OK:
+                    break
+                continue
+            assert ran.code == ExitCode.CONFLICT, ran.err
+            assert names_risk(ran), ran.out + ran.err
+            assert scene.faulty in scene.cluster.hsms
+
+
+@pytest.mark.parametrize("scene_name", AT_RISK)
+def test_once_a_removal_was_refused_the_advice_deletes_no_failed_hsm(scene_name):
+    with playing(*AT_RISK[scene_name]) as scene:
+        delete(scene, "hsm remove", UNEQUAL)
+        for line in ("sync check orders", "status orders"):
+            for advice in re.findall(r"next: hsmctl (hsm re.*)", scene.run(line).out):
+                scene.run(f"{advice} --confirm 4d5e6f")
+        assert scene.faulty in scene.cluster.hsms
+
+
+@pytest.mark.parametrize("command", ["hsm remove", "hsm replace", "hsm replace --repair", "cluster scale to 0"])
+@pytest.mark.parametrize("scene_name", SAFE)
+def test_no_command_keeps_an_hsm_without_a_last_copy(scene_name, command):
+    with playing(*SAFE[scene_name]) as scene:
+        ran = delete(scene, command, "" if "--repair" in command else UNEQUAL)
+        assert ran.code == ExitCode.OK, ran.out + ran.err
+        assert scene.faulty not in scene.cluster.hsms
+
+
+@pytest.mark.parametrize("scene_name", SAFE)
+def test_the_advice_repairs_an_hsm_without_a_last_copy(scene_name):
+    with playing(*SAFE[scene_name]) as scene:
+        scene.run("sync check orders")
+        assert f"next: hsmctl hsm replace {scene.faulty} --repair" in scene.run("status orders").out
+
+
+def test_a_deletion_that_no_log_shows_explains_nothing():
+    with playing("plain", is_checked, falls_silent, others_delete("kek-2"), hides_logs) as scene:
+        assert names_risk(delete(scene, "hsm replace --repair"))
+
+
+def test_a_surplus_that_was_noted_before_the_log_showed_the_deletion_is_explained_later():
+    with playing("plain", is_checked, falls_silent, others_delete("kek-2"), hides_logs) as scene:
+        delete(scene, "hsm remove")
+        scene.cloud.obstacles.clear()
+        assert delete(scene, "hsm replace --repair").code == ExitCode.OK
+
+
+def test_a_deletion_explains_nothing_while_a_working_hsm_is_not_reached():
+    def cut_off_another(scene):
+        *_, hsm = scene.cluster.hsms.values()
+        hsm.is_cut_off = True
+
+    with playing("plain", is_checked, falls_silent, others_delete("kek-2"), cut_off_another) as scene:
+        assert names_risk(delete(scene, "hsm remove", UNEQUAL))
+
+
+@pytest.mark.parametrize("command", ["hsm remove", "hsm replace --repair"])
+def test_the_plan_names_the_newest_backup_from_before_the_failure(command):
+    with playing("plain", waits(DAY), PAUSE) as scene:
+        earlier = max(scene.cloud.backups(scene.cluster.cluster_id), key=lambda backup: backup.created)
+        is_dead(scene)
+        waits(2 * DAY)(scene)
+        plan = " ".join(delete(scene, command, f"{UNEQUAL} --dry-run").out.split())
+        assert f"The newest backup from before the failure is {earlier.backup_id}" in plan
+
+
+def others_die(scene):
+    for hsm_id in scene.cluster.hsms.keys() - {scene.faulty}:
+        scene.cluster.set_dead(hsm_id, is_dead=True)
+
+
+def test_a_cluster_that_is_left_with_failed_hsms_has_lost_its_keys():
+    with playing("plain", others_die) as scene:
+        assert "no working HSM would be left" in delete(scene, "hsm remove", f"{UNEQUAL} {SMALL}").err
+
+
+def others_are_deleted(scene):
+    for hsm_id in scene.cluster.hsms.keys() - {scene.faulty}:
+        scene.cloud.start_deletion(scene.cluster.cluster_id, hsm_id)
+
+
+@pytest.mark.parametrize("command", ["hsm remove all", "cluster scale to 0"])
+@pytest.mark.parametrize("others", [others_die, others_are_deleted])
+def test_a_dead_hsm_parks_no_cluster(others, command):
+    with playing("plain", others, waits(DAY), is_dead) as scene:
+        refused = delete(scene, command, UNEQUAL)
+        assert "no working HSM would be left" in refused.err
+        assert "restores them" not in refused.out + refused.err
+        assert delete(scene, command, f"{UNEQUAL} --allow-last-copy test").code == ExitCode.OK
+
+
+def test_parking_stops_if_its_last_hsm_dies_on_the_way():
+    with playing("plain") as scene:
+        *_, second_id, last_id = scene.cluster.hsms
+
+        def kill_last(_, hsm_id):
+            if hsm_id == second_id:
+                scene.cluster.set_dead(last_id, is_dead=True)
+
+        scene.cloud.before_deletion = kill_last
+        assert "no working HSM would be left" in delete(scene, "hsm remove all").err
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_scaling_down_takes_the_failed_hsm_first(size):
+    def add_to_its_zone(scene):
+        scene.cloud.add_hsm(scene.cluster.cluster_id, "eu-central-1a")
+        waits(DAY)(scene)
+        *_, scene.faulty = scene.cluster.hsms
+
+    for events in ((is_dead,), (add_to_its_zone, is_dead)):
+        with playing("plain", *events) as scene:
+            scene.run(f"cluster scale orders --to {size} {UNEQUAL} {SMALL} --confirm 4d5e6f")
+            assert len(scene.cluster.hsms) == size
+            assert scene.faulty not in scene.cluster.hsms
+
+
+@pytest.mark.parametrize(("options", "problem"), [("", "would remain"), ("--allow-outage test", "only 1 AZ")])
+def test_a_dead_hsm_does_not_count_as_one_that_stays(options, problem):
+    with playing("plain", is_dead) as scene:
+        *_, working_id = scene.cluster.hsms
+        assert problem in scene.run(f"hsm remove {working_id} {UNEQUAL} {options} --confirm 4d5e6f").err
