@@ -20,6 +20,7 @@ from hsmctl.host.rules.client_check import (
     ClientAspect,
     ClientFinding,
     ClientState,
+    is_library_unseen,
     keeps_from_starting,
     untested,
 )
@@ -94,13 +95,7 @@ class LibraryStarts(Service):
 
 def is_untried_start(findings: Sequence[ClientFinding], stored: StoredFinding) -> bool:
     """Return whether a stored problem says that the library does not start, and these findings have not tried it."""
-    own_findings = [finding for finding in findings if finding.component == LIBRARY]
-    return NOT_STARTED in stored.says and bool(own_findings) and not any(map(was_library_tried, own_findings))
-
-
-def was_library_tried(finding: ClientFinding) -> bool:
-    """Return whether a finding says that the library starts, or that it does not."""
-    return finding.what == ClientAspect.LIBRARY and not (finding.is_untested or finding.is_pending)
+    return NOT_STARTED in stored.says and is_library_unseen(findings)
 
 
 def untested_library(host: str, why: str) -> ClientFinding:

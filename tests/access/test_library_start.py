@@ -139,10 +139,19 @@ def test_the_library_is_started_once(world):
     assert started == ["app1"]
 
 
+def test_status_only_notes_a_library_that_cannot_be_tested(world):
+    del world.tokens.errors["app1"]
+    healthy = hsmctl(world, "status", "--all")
+    world.tokens.errors["app1"] = NO_PYTHON
+    ran = hsmctl(world, "status", "--all", "-o", "wide")
+    assert ran.code == healthy.code
+    assert "it has no python3" in ran.out
+
+
 def test_status_knows_it_until_the_library_has_been_seen_to_start(world):
     assert SAYS in hsmctl(world, "status", "--all").out
     world.tokens.errors["app1"] = NO_PYTHON
-    hsmctl(world, "client", "check")
+    assert SAYS in hsmctl(world, "status", "--all").out
     assert SAYS in hsmctl(world, "status").out
     del world.tokens.errors["app1"]
     hsmctl(world, "client", "check")

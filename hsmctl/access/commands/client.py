@@ -12,7 +12,6 @@ from hsmctl.access.client_checks import ClientChecks
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths
 from hsmctl.access.key_packages import KeyOperations, KeyPackages
-from hsmctl.access.library_start import was_library_tried
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, advice_lines
 from hsmctl.base.errors import Conflict, ExitCode, UsageError
@@ -34,7 +33,7 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View, list_view
 from hsmctl.cluster.rules.takeover import takeover_warning
-from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, was_library_tried
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.commands.last_check import other_findings
 

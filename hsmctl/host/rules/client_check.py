@@ -282,6 +282,16 @@ def untested(host: str, component: str, what: ClientAspect, question: str, why: 
     return ClientFinding(host=host, component=component, what=what, level=FindingLevel.OK, says=says, is_untested=True)
 
 
+def was_library_tried(finding: ClientFinding) -> bool:
+    """Return whether a finding says that the library starts, or that it does not."""
+    return finding.what == ClientAspect.LIBRARY and not (finding.is_untested or finding.is_pending)
+
+
+def is_library_unseen(findings: Sequence[ClientFinding]) -> bool:
+    """Return whether a host has the library, and its check has not shown whether that starts."""
+    return any(finding.component == LIBRARY for finding in findings) and not any(map(was_library_tried, findings))
+
+
 def keeps_from_starting(finding: ClientFinding) -> bool:
     """Return whether a finding is an error in a component's set-up with which it cannot connect."""
     return finding.level is FindingLevel.BAD and finding.what in _NEEDED_TO_START

@@ -6,7 +6,7 @@ fault in three components is one problem.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Command
@@ -14,7 +14,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
-from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
+from hsmctl.host.rules.client_check import NOT_STARTED, ClientAspect, ClientFinding, is_library_unseen
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
@@ -25,9 +25,16 @@ _MAY_BE_INTENDED = (ClientAspect.AVAILABILITY, ClientAspect.TUNNEL)
 key availability check, and a connection through a forwarded port."""
 
 
-def freshly_checked_hosts(facts: Facts) -> set[str]:
-    """Return the hosts that were just checked successfully; stored problems with their set-up are outdated."""
-    return {host for host, outcome in (facts.client_checks or {}).items() if isinstance(outcome, Ok)}
+def without_rechecked(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
+    """Leave out the stored problems with the set-up of client hosts that have just been checked again."""
+
+    def is_rechecked(problem: Problem) -> bool:
+        outcome = (facts.client_checks or {}).get(problem.client)
+        if problem.cause is not Cause.CLIENT_SETUP or not isinstance(outcome, Ok):
+            return False
+        return not (NOT_STARTED in problem.says and is_library_unseen(outcome.value))
+
+    return [problem for problem in problems if not is_rechecked(problem)]
 
 
 def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[Problem]:
@@ -42,7 +49,7 @@ def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterato
         if isinstance(outcome, Failed):
             yield _unchecked_host_problem(facts, host, outcome.error)
             continue
-        findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK]
+        findings = [finding for finding in outcome.value if finding.level is not FindingLevel.OK or finding.is_untested]
         # certificate_findings.py reports expiries.
         findings = [finding for finding in findings if finding.what != ClientAspect.CERTIFICATE_EXPIRY]
         if host in blocked_hosts or any(map(_explains_connection, findings)):

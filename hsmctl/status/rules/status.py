@@ -53,8 +53,8 @@ from hsmctl.status.rules.fact_findings import (
     judge_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.host_findings import follows_from_hosts, freshly_checked_hosts, judge_client_checks
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
+from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks, without_rechecked
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, judge_coverage, judge_last_check, judge_open_problems
@@ -164,10 +164,10 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     stored_problems = list(judge_open_problems(facts))
     path_findings = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(judge_reach, cluster.cluster_id))
     blocked_hosts = {path.client for path in path_findings if path.severity is StatusSeverity.CRITICAL}
-    stored_problems = _drop_rechecked_hosts(stored_problems, facts)
+    stored_problems = without_rechecked(stored_problems, facts)
     client_problems = [
         *judge_probes(facts),
-        *_drop_rechecked_hosts(judge_addresses(facts), facts),
+        *without_rechecked(judge_addresses(facts), facts),
         *judge_client_checks(facts, blocked_hosts),
     ]
     # A client that misses HSMs is a symptom if one of these says why.
@@ -211,7 +211,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     yield from client_problems
     explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
     yield from (problem for problem in judge_skipped_hosts(facts) if problem.client not in explained_clients)
-    yield from _drop_rechecked_hosts(judge_availability(facts), facts)
+    yield from without_rechecked(judge_availability(facts), facts)
     yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(judge_sessions, facts))
     yield from judge_capacity(facts)
     yield from judge_hsm_type(cluster, facts.at)
@@ -224,12 +224,6 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     # `own_check` is set if the last sync check of this process failed as a whole.
     if facts.own_check:
         yield replace(unread_problem(StatusTopic.KEYS, "keys not checked", facts.own_check.error), brief="not checked")
-
-
-def _drop_rechecked_hosts(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
-    """Leave out the stored problems with the set-up of client hosts that have just been checked again."""
-    hosts = freshly_checked_hosts(facts)
-    return [problem for problem in problems if not (problem.cause is Cause.CLIENT_SETUP and problem.client in hosts)]
 
 
 def _judge_source(
