@@ -283,6 +283,8 @@ class Hsms(Service):
         working = staying_hsms(cluster, (), self.unhealthy_ids(cluster))
         hsms = sorted(hsms, key=lambda hsm: (hsm in working, not hsm.creation_failed))
         preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
+        if self.use(Successors).own_roster(cluster).coming_successors(cluster):
+            preconditions = tuple(map(_without_advice_to_buy, preconditions))
         steps = remove_steps(cluster, hsms, preconditions, joining, to_nothing=to_nothing)
         if to_nothing and working:
             return (*steps, wait_backup_step(cluster))
@@ -662,6 +664,12 @@ def check_size(cluster: Cluster, total: int) -> None:
     if total > max(_HIGHEST_PUBLISHED_MAX, len(cluster.hsms)):
         why = f"AWS allows at most {DOCUMENTED_MAX_HSMS} in a cluster"
         raise Conflict(f"{cluster.cluster_id} cannot have {total} HSMs", why, "ask for fewer HSMs")
+
+
+def _without_advice_to_buy(check: Precondition) -> Precondition:
+    """Leave only the advice to wait, while the cluster may lack just the HSM that AWS is creating."""
+    is_about_size = check.key in (SafetyCheck.SIZE, SafetyCheck.ZONES, SafetyCheck.KEY_STORE)
+    return replace(check, fix="") if is_about_size and not check.met else check
 
 
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:
