@@ -256,7 +256,7 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
             continue
         if not observation.is_sent:
             merged.append(observation)
-        elif findings := own_findings(observation):  # a colleague has dropped it, who could not know of these
+        elif not observation.is_received and (findings := own_findings(observation)):  # a colleague has dropped it
             merged.append(replace(observation, findings=findings, details={}, is_private=True))
     observations = tuple(sorted(merged, key=lambda observation: observation.position))
     return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)

@@ -265,6 +265,17 @@ def test_a_silence_that_a_machine_has_met_itself_is_not_excused_by_a_colleagues(
         assert alarms(finder) == []
 
 
+def test_a_machine_that_only_reads_collects_no_findings_of_others():
+    with two_machines() as (finder, reader):
+        finder.lacks.add("VPN")
+        for _ in range(3):
+            run(finder, SYNC_CHECK)
+            alarms(reader)
+        history = reader.hsmctl(reader.context, folder=reader.folder).history
+        observations = history.memory(reader.team.orders.cluster_id).observations
+        assert sum(len(observation.findings) for observation in observations) == 1
+
+
 def test_a_job_with_a_problem_of_its_own_checks_although_a_colleague_has():
     with two_machines() as (monitor, colleague):
         monitor.lacks.add("SSH key")

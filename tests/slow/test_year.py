@@ -9,7 +9,7 @@ from support.year.year import live_through
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("number", [0, 1])
+@pytest.mark.parametrize("number", range(4))
 def test_in_a_year_nothing_goes_wrong(number, scale, seed):
     year = live_through(max(30, round(365 * scale)), seed + number)
     for name, times in (*sorted(year.events.items()), *((count, year.judge.counts[count]) for count in COUNTS)):
