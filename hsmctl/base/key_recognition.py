@@ -18,6 +18,14 @@ _BINARY = (
 """Patterns for the first bytes of key files that are not PEM."""
 _ARMOURED = rb"BEGIN [A-Z0-9 ]{0,30}(?:PRIVATE|SECRET) KEY[A-Z ]{0,8}--.{0,300}?[A-Za-z0-9+/]{32}"
 """Matches a PEM or PGP header of a key that is followed by base64 data."""
+_HEX_LENGTH = "([0-7].|80|81 ..|82 .. ..|83 .. .. ..)"
+KEY_START_IN_HEX = (
+    f"^(30 {_HEX_LENGTH} (02 01 0[013] (02|04|30)|30 {_HEX_LENGTH} 06 .. 2a 86 48 86 f7 0d 01 0[5c])"
+    "|fe ed fe ed|ce ce ce ce)"
+)
+"""With `KEY_WORDS`, lets another host recognize a key without sending it: `grep -E` on the first bytes from `od`."""
+KEY_WORDS = 'BEGIN [A-Z0-9 ]*(PRIVATE|SECRET) KEY|^openssh-key-v1|^PuTTY-User-Key-File|"[dk]" *: *"'
+"""For `grep -E` on the whole file."""
 
 
 def holds_key(content: bytes) -> bool:

@@ -29,7 +29,7 @@ from hsmctl.base.settings.tokens import is_cloudhsm_library, names_aws
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import deadline_for_answer, end_of_limit
 from hsmctl.host.host_choice import HostSearch
-from hsmctl.host.io.host_files import WITHOUT_KEYS, HostFiles, parse_configuration
+from hsmctl.host.io.host_files import ONLY_CERTIFICATES, HostFiles, parse_configuration
 from hsmctl.host.io.trusted_ca import check_trusted_ca, read_trusted_ca
 from hsmctl.host.rules.client_check import CLI_FOLDER, ClientConfiguration, library_beside
 from hsmctl.host.rules.probe import LOCAL
@@ -53,7 +53,7 @@ _READ = (
     f"""IFS= read -r own; IFS= read -r folder; IFS= read -r library
 test -e "$library" && printf installed; printf '\\0'
 cat -- "$folder/cloudhsm-cli.cfg" 2>/dev/null; printf '\\0'
-{WITHOUT_KEYS} 2>/dev/null <"$folder/customerCA.crt" | tr -d '\\000'; printf '\\0'
+{ONLY_CERTIFICATES} 2>/dev/null <"$folder/customerCA.crt" | tr -d '\\000'; printf '\\0'
 cat -- "${{own:-${{CLOUDHSM_CONFIG_FILENAME:-$folder/cloudhsm-pkcs11.cfg}}}}"
 """,
 )

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.serialization import pkcs12
 from support.initialization import certificates
 from support.world import CLUSTER, NOW
 
@@ -145,10 +147,49 @@ def test_a_key_beside_the_certificate_stays_on_the_host(host, content):
     assert host.clients.read("local", str(host.certificate)) == APP.pem
 
 
-def test_a_key_in_the_ca_file_stays_on_the_host_and_is_still_recognized(host):
-    host.ca.write_text(KEY + CA.pem)
+def key_der(form: serialization.PrivateFormat, passphrase: bytes = b"") -> bytes:
+    encryption = serialization.BestAvailableEncryption(passphrase) if passphrase else serialization.NoEncryption()
+    return APP.key.private_bytes(serialization.Encoding.DER, form, encryption)
+
+
+KEY_FILES = {
+    "PEM": KEY.encode(),
+    "PEM in UTF-16": KEY.encode("utf-16"),
+    "PEM in one line": (APP.pem + KEY).replace("\n", "\\n").encode(),
+    "DER": key_der(serialization.PrivateFormat.TraditionalOpenSSL),
+    "PKCS#8": key_der(serialization.PrivateFormat.PKCS8),
+    "encrypted PKCS#8": key_der(serialization.PrivateFormat.PKCS8, b"secret"),
+    "PKCS#12": pkcs12.serialize_key_and_certificates(b"app", APP.key, None, None, serialization.NoEncryption()),
+    "Java": b"\xfe\xed\xfe\xed secret",
+    "PuTTY": b"PuTTY-User-Key-File-3: secret",
+    "JWK": b'{"kty": "EC", "d": "secret"}',
+}
+BLANK_KEY = f"-----BEGIN PRIVATE KEY-----\n{'A' * 32}\n-----END PRIVATE KEY-----\n"
+
+
+def received_ca(host: Host, content: bytes) -> str:
+    host.ca.write_bytes(content)
     host.configure()
-    received = host.clients.inspect("local").ca_files[str(host.ca)]
-    assert KEY.splitlines()[1] not in received
-    assert received.endswith(CA.pem)
+    return host.clients.inspect("local").ca_files[str(host.ca)]
+
+
+@pytest.mark.parametrize("form", KEY_FILES)
+def test_a_key_in_the_ca_file_stays_on_the_host_and_is_still_recognized(host, form):
+    received = received_ca(host, KEY_FILES[form] + b"\n" + CA.pem.encode())
+    assert received == BLANK_KEY + CA.pem
     assert holds_key(received.encode())
+    assert host.clients.read("local", str(host.ca)) == CA.pem
+
+
+@pytest.mark.parametrize(
+    ("content", "expected"),
+    [(b"", ""), (ssl.PEM_cert_to_DER_cert(CA.pem), "\n"), (CA.pem.encode(), CA.pem)],
+    ids=["empty", "DER", "PEM"],
+)
+def test_a_ca_file_without_a_key_can_be_replaced(host, content, expected):
+    assert received_ca(host, content) == expected
+
+
+def test_a_ca_file_from_windows_is_read(host):
+    text = "\ufeff" + CA.pem.replace("\n", "\r\n")
+    assert received_ca(host, text.encode()) == text

@@ -15,6 +15,7 @@ from hsmctl.aws.cluster import usual_address
 from hsmctl.base.clock import Clock
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable
+from hsmctl.base.key_recognition import KEY_START_IN_HEX, KEY_WORDS
 from hsmctl.base.text_format import printable
 from hsmctl.base.time_limit import answer_timeout
 from hsmctl.base.typed_json import read_member
@@ -22,18 +23,26 @@ from hsmctl.host.client_host import ClientHost, CommandResult
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster, DamagedConfiguration, TlsPair
 
 _READ = ("sh", "-c", 'IFS= read -r path && LC_ALL=C cat -- "$path"')
-WITHOUT_KEYS = "LC_ALL=C sed '/-----BEGIN .*PRIVATE KEY-----/,/-----END /{/-----/!s/./A/g;}'"
-"""A filter for a CA file. It blanks out a private key that somebody has put there, but leaves its outline."""
-_READ_CA = ("sh", "-c", f'IFS= read -r path && {WITHOUT_KEYS} -- "$path"')
-_READ_CERTIFICATES = (
+ONLY_CERTIFICATES = (
+    "LC_ALL=C sed -n '/^[^-]\\{0,8\\}-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[[:space:]]*$/,/-----/"
+    "{s/KEY-----.*/KEY-----/;p;}'"
+)
+"""A filter that passes only certificates in PEM, because a file may also hold a key, in any format."""
+_READ_CERTIFICATES = ("sh", "-c", f'IFS= read -r path && {ONLY_CERTIFICATES} -- "$path"')
+_READ_CA = (
     "sh",
     "-c",
-    """IFS= read -r path && LC_ALL=C sed -n -- '/-----BEGIN .*CERTIFICATE-----/,/-----/p' "$path\"""",
+    f"""IFS= read -r path; export LC_ALL=C
+start=$(od -An -v -tx1 -N32 -- "$path") || exit
+if echo $start | grep -Eq '{KEY_START_IN_HEX}' || tr -d '\\000' <"$path" | grep -Eq '{KEY_WORDS}'
+then printf '%s\\n' '-----BEGIN PRIVATE KEY-----' {"A" * 32} '-----END PRIVATE KEY-----'; fi
+{ONLY_CERTIFICATES} -- "$path" | grep -a '' || [ -z "$start" ] || echo""",
 )
+"""Prints a blank key if the file has a key, then its certificates. Other content gives an empty line."""
 _READ_WITH_CA = (
     "sh",
     "-c",
-    f'''IFS= read -r path; IFS= read -r ca; {WITHOUT_KEYS} 2>/dev/null <"$ca" | tr -d '\\000'; printf '\\0'
+    f'''IFS= read -r path; IFS= read -r ca; {ONLY_CERTIFICATES} 2>/dev/null <"$ca" | tr -d '\\000'; printf '\\0'
 LC_ALL=C cat -- "$path"''',
 )
 _WRITE = ("sh", "-c", 'umask 077; IFS= read -r path && cat > "$path"')
@@ -62,7 +71,7 @@ class HostFiles:
         return self._output(_READ, path)
 
     def read_ca(self, path: str) -> str:
-        """Read a CA file, without the content of any private key in it. Raises as `read` does."""
+        """Read the certificates in a CA file, and a blank in the place of any key. Raises as `read` does."""
         return self._output(_READ_CA, path)
 
     def read_certificates(self, path: str) -> str:

@@ -19,11 +19,11 @@ from hsmctl.host.rules.skipped_hosts import WrongCa
 
 
 def read_trusted_ca(files: HostFiles, configuration: ClientConfiguration, cluster_id: str) -> str:
-    """Return the text of the CA file that is configured for a cluster; empty if missing or unreadable."""
+    """Return the certificates in the CA file that is configured for a cluster; empty if missing or unreadable."""
     entry = configuration.entry_for(cluster_id)
     if entry is not None and entry.ca_file:
         with suppress(Conflict, Denied):
-            return files.read_ca(entry.ca_file)
+            return files.read_certificates(entry.ca_file)
     return ""
 
 
