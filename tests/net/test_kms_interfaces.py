@@ -30,4 +30,4 @@ def test_only_interfaces_that_aws_manages_count_as_those_of_kms() -> None:
     interface["RequesterManaged"] = False
     assert sources() == [interface["NetworkInterfaceId"]]
     interface["Attachment"] = {"InstanceOwnerId": "444444444444"}
-    assert sources() == []
+    assert sources() == [interface["NetworkInterfaceId"]]

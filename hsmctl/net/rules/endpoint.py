@@ -16,13 +16,7 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.interface_roles import (
-    CLIENT_VPN_DESCRIPTION,
-    InterfaceRole,
-    is_made_by_aws,
-    role_of,
-    service_description,
-)
+from hsmctl.net.rules.interface_roles import CLIENT_VPN_DESCRIPTION, InterfaceRole, role_of, service_description
 from hsmctl.net.rules.json_row import Row
 
 
@@ -116,7 +110,7 @@ class Interface:
     device_index: int
     role: InterfaceRole = InterfaceRole.HOST
     of_kms: bool = False
-    """Whether KMS made it for a key store. Its description alone does not show that."""
+    """Whether KMS made it for a key store. `net exposure` leaves it out, so only RequesterManaged is proof enough."""
     of_pods: bool = False
     """Whether the VPC CNI of EKS made it for the pods of a node."""
     of_client_vpn: bool = False
@@ -143,7 +137,7 @@ class Interface:
             instance_id=attachment.text("InstanceId"),
             device_index=attachment.number("DeviceIndex") or 0,
             role=role_of(row),
-            of_kms=is_kms_description(row.text("Description")) and is_made_by_aws(row),
+            of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
             of_pods=is_cni_description(row.text("Description")),
             of_client_vpn=service_description(row) == CLIENT_VPN_DESCRIPTION,
             has_public_address=row.row("Association").has("PublicIp"),

@@ -65,7 +65,7 @@ _NAMED_BY_CUSTOMER = re.compile(
 """Matches the descriptions of other services that include a name, which may have any of `_COMPUTE_WORDS` in it."""
 
 
-def is_made_by_aws(row: Row) -> bool:
+def _is_made_by_aws(row: Row) -> bool:
     """Return whether fields that a customer cannot set show that an AWS service has made an interface.
 
     RequesterManaged is false on some, such as those of EKS's control plane, but they are attached to a machine in the
@@ -74,7 +74,7 @@ def is_made_by_aws(row: Row) -> bool:
     attachment = row.row("Attachment")
     if attachment.text("InstanceId"):
         return False
-    if row.flag("RequesterManaged") or row.flag(SERVICE_MARK) or row.text("InterfaceType") in _SERVICE_TYPES:
+    if row.flag("RequesterManaged") or row.text("InterfaceType") in _SERVICE_TYPES:
         return True
     account = attachment.text("InstanceOwnerId") or row.text("RequesterId")
     return row.text("OwnerId") not in ("", account) and re.fullmatch(r"\d{12}|amazon-[\w-]+", account) is not None
@@ -88,7 +88,7 @@ def is_of_service(row: Row) -> bool:
     if row.flag(SERVICE_MARK):
         return True
     kind = row.text("InterfaceType")
-    if not row.has("Description") or kind in _COMPUTE_TYPES or not is_made_by_aws(row):
+    if not row.has("Description") or kind in _COMPUTE_TYPES or not _is_made_by_aws(row):
         return False
     description = row.text("Description")
     texts = (kind,) if _NAMED_BY_CUSTOMER.match(description) else (kind, description, row.text("RequesterId"))
