@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from hsmctl.access.library_start import LibraryStarts, is_untried_start, untested_library
@@ -55,7 +54,7 @@ from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
-from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.state.rules.observation import StoredFinding, Subject, Topic
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.next_steps import unconnected_step
 from hsmctl.sync.rules.advice.situation import Situation
@@ -66,8 +65,7 @@ if TYPE_CHECKING:
 
 FIXED_BY_ADDRESSES = (ClientAspect.ADDRESSES, ClientAspect.PORT, ClientAspect.CONFIGURATION, ClientAspect.OTHER_CLUSTER)
 """The `what` of the findings that are fixed by writing the HSMs' addresses again."""
-_NEED_FILES = (ClientAspect.CA, ClientAspect.CERTIFICATE, ClientAspect.CONNECTION)
-"""The `what` of the findings that follow if the login cannot read a file."""
+_ALL_UNHEALTHY = "AWS reports every HSM as unhealthy"
 BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The cluster states in which no client can connect, because the cluster has no certificate yet."""
 
@@ -118,7 +116,7 @@ class ClientChecks(Service):
             if handover.left_ids or handover.leaves_one_hsm:  # nothing is stored here either
                 return tuple(_excused_by(handover, finding) for finding in findings)
         if connect_until is not None:
-            self._store_problems(cluster, state.host, findings, lacks_access=_is_closed_to_login(state, cluster))
+            self._store_problems(cluster, state.host, findings)
             self.use(KeyAvailability).remember(cluster, [state])
         return findings
 
@@ -206,9 +204,7 @@ class ClientChecks(Service):
         except Conflict:
             return None
 
-    def _store_problems(
-        self, cluster: Cluster, host: str, findings: Sequence[ClientFinding], *, lacks_access: bool = False
-    ) -> None:
+    def _store_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
         """Store a host's problems for `status`, which replaces those of the last check.
 
         They are stored under two subjects, and an empty list closes a subject's earlier problems. `Topic.CLIENT` gets
@@ -218,12 +214,12 @@ class ClientChecks(Service):
         A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
         cluster, unless it is listed for this one.
 
-        Args:
-            lacks_access: Whether this machine's login cannot read cloudhsm-cli's files. Another login may.
+        What only the login cannot read is this machine's problem. A failed connection that the cluster explains is not
+        stored, and closes none of the host's errors.
         """
         client_subject = Subject(Topic.CLIENT, host)
         addresses_subject = Subject(Topic.ADDRESSES, host)
-        errors = [finding for finding in findings if _is_setup_error(finding)]
+        errors = [finding for finding in findings if _is_setup_error(finding) and not finding.is_of_cluster]
         if not cluster.member_count:  # without HSMs, invalid addresses are not the fault of the host
             errors = [error for error in errors if error.what != ClientAspect.ADDRESSES]
         if any(error.component == "cli" and error.what != ClientAspect.CONNECTION for error in errors):
@@ -231,12 +227,11 @@ class ClientChecks(Service):
                 error for error in errors if error.what != ClientAspect.CONNECTION
             ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
-        own_errors = [
-            error for error in errors if lacks_access and error.what in _NEED_FILES and error.component == "cli"
-        ]
-        own_sentences = [f"client {host}: {error.says}" for error in own_errors]
+        own_sentences = [f"client {host}: {error.says}" for error in errors if error.is_of_login]
         sentences = {client_subject: failures}
         is_untested = partial(is_untried_start, findings)
+        if any(finding.is_of_cluster for finding in findings):
+            is_untested = partial(_is_other_error, failures)
         for finding in findings:
             if finding.what == ClientAspect.ADDRESSES:
                 sentences.setdefault(addresses_subject, [])
@@ -272,6 +267,7 @@ class ClientChecks(Service):
             return findings
         if has_cli and accepts_clients:
             connection = self._connection_finding(cluster, state, findings, connect_until)
+            connection = self._with_outage(cluster, connection, connect_until)
             findings = self._with_certificate_findings(cluster, state, findings, connection, connect_until)
         return *findings, *self.library_findings(cluster, state, findings, connect_until)
 
@@ -290,22 +286,28 @@ class ClientChecks(Service):
             return (untested_library(state.host, "cloudhsm-cli reaches no HSM"),)
         results = self.use(LibraryStarts).test(cluster, state, findings, deadline)
         has_failed = any(result.level is FindingLevel.BAD for result in results)
-        if has_failed and (why := self._outage(cluster, deadline, is_reached=bool(levels - {FindingLevel.BAD}))):
+        is_reached = bool(levels - {FindingLevel.BAD})
+        if has_failed and not is_reached and (why := self._outage(cluster, deadline)):
             return (untested_library(state.host, why),)
         return results
 
-    def _outage(self, cluster: Cluster, deadline: float, *, is_reached: bool) -> str:
-        """Return what is wrong with the cluster, if that keeps every library from starting; otherwise nothing.
+    def _with_outage(self, cluster: Cluster, connection: ClientFinding, deadline: float) -> ClientFinding:
+        """Say if the cluster explains a failed connection test. It stays an error, since no application can connect."""
+        if connection.level is not FindingLevel.BAD or not (why := self._outage(cluster, deadline)):
+            return connection
+        if why == _ALL_UNHEALTHY:
+            status = Command("status", cluster=cluster.cluster_id)
+            hsm_ids = tuple(hsm.hsm_id for hsm in cluster.active_hsms)
+            says = f"cloudhsm-cli cannot connect: {why}"
+            return replace(connection, says=says, fix=status, unhealthy_hsms=hsm_ids, is_of_cluster=True)
+        return replace(connection, says=f"{connection.says}; {why}", is_of_cluster=True)
 
-        Args:
-            is_reached: Whether cloudhsm-cli has just connected from the same host.
-        """
-        if is_reached:
-            return ""
-        if cluster.state not in (ClusterState.ACTIVE, ClusterState.DEGRADED):
+    def _outage(self, cluster: Cluster, deadline: float) -> str:
+        """Return what is wrong with the cluster, if that can keep every client from connecting; otherwise nothing."""
+        if cluster.state.migrating or cluster.state is ClusterState.UPDATE_IN_PROGRESS:
             return f"the cluster is {cluster.state}"
         if len(self._unhealthy_ids(cluster, deadline)) == len(cluster.active_hsms):
-            return "AWS reports every HSM as unhealthy"
+            return _ALL_UNHEALTHY
         return ""
 
     def _with_certificate_findings(
@@ -325,7 +327,7 @@ class ClientChecks(Service):
         if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
             return *findings, connection
         reported = _with_certificate_fault(findings)
-        may_be_rejected = not is_connected and not _unusable_pair(findings)
+        may_be_rejected = not (is_connected or connection.is_of_cluster or _unusable_pair(findings))
         read = partial(self._certificate_findings, cluster, state, may_be_rejected=may_be_rejected)
         try:
             rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
@@ -503,11 +505,9 @@ def _unusable_pair(findings: Sequence[ClientFinding]) -> str:
     return next((error.says for error in errors if error.what == ClientAspect.CERTIFICATE), "")
 
 
-def _is_closed_to_login(state: ClientState, cluster: Cluster) -> bool:
-    """Return whether cloudhsm-cli's configuration names a file that the login cannot read."""
-    components = (component for component in state.components if component.name == "cli")
-    entries = (entry for component in components for entry in cluster_entries(component, cluster.cluster_id))
-    return any(state.unreadable & {entry.ca_file, *chain(*entry.tls_pairs)} for entry in entries)
+def _is_other_error(failures: Sequence[str], stored: StoredFinding) -> bool:
+    """Return whether a stored problem is an error of a host, and not among these sentences."""
+    return stored.subject.topic is Topic.CLIENT and stored.says not in failures
 
 
 def _is_setup_error(finding: ClientFinding) -> bool:

@@ -105,8 +105,10 @@ def untested_library(host: str, why: str) -> ClientFinding:
 
 def _why_untestable(cluster: Cluster, state: ClientState) -> str:
     """Return why a failed start would say nothing about the applications of a host; empty if it would."""
-    configuration = next(component.configuration for component in state.components if component.name == LIBRARY)
-    entry = configuration.entry_for(cluster.cluster_id) if configuration else None
+    library = next(component for component in state.components if component.name == LIBRARY)
+    if library.configuration is None:
+        return f"the login cannot read {library.path}"
+    entry = library.configuration.entry_for(cluster.cluster_id)
     paths = (entry.ca_file, *(path for pair in entry.tls_pairs for path in pair)) if entry else ()
     unreadable_paths = [path for path in dict.fromkeys(paths) if path in state.unreadable]
     return f"the login cannot read {', '.join(unreadable_paths)}" if unreadable_paths else ""

@@ -14,6 +14,9 @@ from hsmctl.base.errors import Denied, ExitCode, TimedOut, Unreachable
 from hsmctl.host.library_check import LibraryNotFound
 from hsmctl.host.rules.client_check import TlsPair
 from hsmctl.host.rules.skipped_hosts import HostDown
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.rules.observation import Whose
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.rules.agent_host import NoPython
 from hsmctl.token.rules.library_setup import NotInitialized
 
@@ -82,6 +85,52 @@ def test_a_library_is_not_blamed_for_a_file_that_only_applications_can_read(worl
     ran = hsmctl(world, "client", "check", "app1")
     assert ran.code == ExitCode.OK
     assert "On app1, not tested whether the PKCS#11 library starts: the login cannot read /ca" in ran.out
+
+
+def close_configuration(world, name):
+    components = [
+        replace(each, configuration=None, problem="this user cannot read it") if each.name == name else each
+        for each in world.clients.inspect("app1").components
+    ]
+    change_state(world, components=tuple(components))
+
+
+def test_a_configuration_that_only_applications_can_read_is_a_note(world):
+    close_configuration(world, "pkcs11")
+    ran = hsmctl(world, "client", "check", "app1")
+    assert ran.code == ExitCode.OK
+    assert "On app1, not tested whether pkcs11 is set up: the login cannot read" in ran.out
+
+
+def test_posture_does_not_pass_a_configuration_that_was_not_read(world):
+    close_configuration(world, "pkcs11")
+    assert "not tested whether pkcs11" in hsmctl(world, "posture", "check", "--rule", "AV-09", "-o", "json").out
+
+
+def test_a_configuration_that_the_login_cannot_read_is_still_written(world):
+    close_configuration(world, "pkcs11")
+    assert "configure-pkcs11" in hsmctl(world, "client", "fix", "app1", "--dry-run").out
+
+
+@pytest.mark.parametrize(
+    ("state", "is_stored"), [("modify_in_progress", False), ("update_in_progress", False), ("initialized", True)]
+)
+def test_a_changing_cluster_explains_a_failed_connection(world, state, is_stored):
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState(state))
+    ran = hsmctl(world, "client", "check", "app1")
+    assert ran.code == ExitCode.NO
+    assert ("the cluster is" in ran.out) is not is_stored
+    memory = recall_if_readable(world.history, CLUSTER, world.clock.now())
+    assert bool(unclosed_problems(memory.observations)) is is_stored
+
+
+def test_a_configuration_that_the_login_needs_is_a_problem_of_this_machine(world):
+    del world.tokens.errors["app1"]
+    close_configuration(world, "cli")
+    assert hsmctl(world, "client", "check", "app1").code == ExitCode.NO
+    memory = recall_if_readable(world.history, CLUSTER, world.clock.now())
+    assert [problem.finding.whose for problem in unclosed_problems(memory.observations)] == [Whose.OBSERVER]
 
 
 def test_only_the_cause_of_a_failed_start_is_reported(world):

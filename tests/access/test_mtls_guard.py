@@ -403,3 +403,11 @@ def test_enforcing_names_a_host_whose_library_cannot_be_tested(world):
     ran = world.run(*ENFORCE)
     assert ran.code == ExitCode.OK
     assert "app3: not tested whether the PKCS#11 library starts" in ran.out
+
+
+def test_enforcing_only_names_a_key_that_the_login_cannot_read(world):
+    inspect = world.clients.inspect
+    world.clients.inspect = lambda host: replace(inspect(host), unreadable=frozenset({"/old.pem"}))
+    ran = world.run(*ENFORCE)
+    assert ran.code == ExitCode.OK
+    assert "app3: the login cannot read /old.pem" in ran.out

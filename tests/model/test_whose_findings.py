@@ -242,6 +242,38 @@ def test_a_failed_hsm_is_no_problem_of_a_host():
         assert [says for says in alarms(reader) if "connected to" in says] == []
 
 
+def check_during_an_outage(finder, line):
+    orders = finder.team.orders
+    hsm_ids = list(orders.reached)
+    for hsm_id in hsm_ids:
+        orders.set_dead(hsm_id, is_dead=True)
+    finder.clock.sleep(10 * MINUTE)
+    ran = run(finder, line)
+    for hsm_id in hsm_ids:
+        orders.set_dead(hsm_id, is_dead=False)
+    finder.clock.sleep(10 * MINUTE)
+    return ran
+
+
+@pytest.mark.parametrize("line", [CLIENT_CHECK, "status orders --all"])
+def test_the_failure_of_every_hsm_is_no_problem_of_a_host(line):
+    with two_machines() as (finder, reader):
+        ran = check_during_an_outage(finder, line)
+        assert ran.code == ExitCode.NO
+        assert "unhealthy" in ran.out
+        run(finder, SYNC_CHECK)
+        assert alarms(reader) == []
+
+
+def test_a_check_during_an_outage_closes_no_problem_of_a_host():
+    with two_machines() as (finder, reader):
+        host_fault("no route", SECOND_HOST)(finder)
+        run(finder, CLIENT_CHECK)
+        check_during_an_outage(finder, CLIENT_CHECK)
+        (says,) = alarms(reader)
+        assert SECOND_HOST in says
+
+
 def test_a_silent_host_is_excused_for_an_hour_and_wide_output_says_so():
     with two_machines() as (finder, reader):
         run(reader, SYNC_CHECK)

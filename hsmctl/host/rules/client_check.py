@@ -65,6 +65,7 @@ LEAST_CA_LIFE = timedelta(days=180)
 """A CA certificate that expires sooner than this causes a warning."""
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
 _RELATIVE = "the path {} is relative, so programs that start in another folder cannot connect"
+_LET_READ = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
 MOST_SKEW = timedelta(seconds=60)
 """The largest difference between the host's clock and this machine's that causes no warning."""
 
@@ -274,6 +275,10 @@ class ClientFinding(Finding):
     """Whether it was not judged, because a running operation explains it. Its level is OK."""
     is_untested: bool = False
     """Whether it only notes what hsmctl could not test. Its level is OK, so that no exit code depends on it."""
+    is_of_login: bool = False
+    """Whether it is an error only because the login may not read a file of cloudhsm-cli. Another login may."""
+    is_of_cluster: bool = False
+    """Whether it is a failed connection that the cluster explains, which says nothing about the host."""
 
 
 def untested(host: str, component: str, what: ClientAspect, question: str, why: str) -> ClientFinding:
@@ -366,9 +371,14 @@ def _check_component(
     configure: str = Command("client configure", state.host, cluster=SAME_CLUSTER)
     if not component.own_tool:
         configure = f"no configure tool manages {component.path}; edit it by hand"
-    if component.configuration is None:
-        fix = component.damage_on(state.host).hint if component.is_damaged else configure
+    if component.is_damaged:
+        fix = component.damage_on(state.host).hint
         yield Finding(ClientAspect.CONFIGURATION, FindingLevel.BAD, component.problem, fix)
+        return
+    if component.configuration is None:
+        question = f"whether {component.name} is set up"
+        finding = _unreadable(state, component, ClientAspect.CONFIGURATION, question, component.path)
+        yield replace(finding, fix=finding.fix or configure)  # it can still be written, with sudo
         return
     entry = component.configuration.entry_for(expected.cluster_id)
     if entry is None:
@@ -388,11 +398,10 @@ def _check_component(
         fix = install_ca if component.takes_paths else f"make hsm_ca_file an absolute path in {component.path}"
         level = FindingLevel.WARN if entry.ca_file in expected.trusted else FindingLevel.BAD
         yield Finding(ClientAspect.CA_PATH, level, _RELATIVE.format(entry.ca_file), fix)
-    elif entry.ca_file in state.unreadable and component.name != "cli":
-        why = f"the login cannot read {entry.ca_file}"
-        yield untested(state.host, component.name, ClientAspect.CA, "whether the CA is the cluster's", why)
     elif entry.ca_file in state.unreadable:
-        yield Finding(ClientAspect.CA, FindingLevel.BAD, f"the login cannot read {entry.ca_file}", install_ca)
+        yield _unreadable(
+            state, component, ClientAspect.CA, "whether the CA is the cluster's", entry.ca_file, install_ca
+        )
     else:
         yield Finding(ClientAspect.CA, *_check_ca(entry, now, expected.trusted), install_ca)
     yield _check_availability_setting(component, entry, expected)
@@ -404,19 +413,29 @@ def _check_component(
     yield from sorted(pair_findings, key=lambda finding: finding.level.rank)[:1]
 
 
+def _unreadable(
+    state: ClientState, component: Component, what: ClientAspect, question: str, files: str, fix: str = _LET_READ
+) -> ClientFinding:
+    """Judge files that the login cannot read. Only cloudhsm-cli runs as the login; applications need not."""
+    why = f"the login cannot read {files}"
+    if component.name != "cli":
+        return untested(state.host, component.name, what, question, why)
+    return ClientFinding(
+        host=state.host, component="cli", what=what, level=FindingLevel.BAD, says=why, fix=fix, is_of_login=True
+    )
+
+
 def _check_tls_pair(
     state: ClientState, component: Component, entry: ConfiguredCluster, pair: TlsPair, configure: str
 ) -> Iterator[Finding]:
-    """Check a certificate and its key. Only cloudhsm-cli runs as the login; applications have users of their own."""
+    """Check a certificate and its key."""
     missing_files = [path for path in dict.fromkeys(pair) if path in state.missing]
     unreadable_files = ", ".join(path for path in dict.fromkeys(pair) if path in state.unreadable)
     set_paths = certificate_command(state.host) if component.own_tool else configure
     if pair != (entry.client_certificate, entry.client_key):
         set_paths = f"edit client_cert_path and client_key_path in {component.path}"
     error = partial(Finding, ClientAspect.CERTIFICATE, FindingLevel.BAD)
-    note = partial(
-        untested, state.host, component.name, ClientAspect.CERTIFICATE, "whether the key fits its certificate"
-    )
+    question = "whether the key fits its certificate"
     if pair in state.unusable and not missing_files:
         yield error(state.unusable[pair], "put the right files there, or set other paths: " + set_paths)
     elif relative_path := next(filter(is_relative, pair), None):
@@ -427,13 +446,11 @@ def _check_tls_pair(
         yield error(
             f"no such file: {', '.join(missing_files)}", "put the files there, or set other paths: " + set_paths
         )
-    elif unreadable_files and component.name == "cli":
-        fix = "cloudhsm-cli runs as the login, without sudo: let that user read the file and enter its folder"
-        yield error(f"the login cannot read {unreadable_files}", fix)
     elif unreadable_files:
-        yield note(f"the login cannot read {unreadable_files}")
+        yield _unreadable(state, component, ClientAspect.CERTIFICATE, question, unreadable_files)
     elif pair in state.uncompared:
-        yield note("openssl is not installed, or reads neither file")
+        why = "openssl is not installed, or reads neither file"
+        yield untested(state.host, component.name, ClientAspect.CERTIFICATE, question, why)
 
 
 def _check_ports(entry: ConfiguredCluster, configure: str) -> Iterator[Finding]:

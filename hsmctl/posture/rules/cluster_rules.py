@@ -322,8 +322,12 @@ def check_client_hosts(
         elif _serves_only_other_clusters(outcome.value) and host not in facts.listed_hosts:
             yield not_applicable(f"{host} is a client of another cluster")
         else:
-            findings = (_client_finding(check) for check in outcome.value if check.level is not FindingLevel.OK)
-            yield from kept_if_empty(findings, f"{host} passes all {len(outcome.value)} checks")
+            tested = [check for check in outcome.value if not check.is_untested]
+            findings = [_client_finding(check) for check in tested if check.level is not FindingLevel.OK]
+            # This rule promises nothing about a key, which often only its application can read.
+            unread = (check for check in outcome.value if check.is_untested and check.what != ClientAspect.CERTIFICATE)
+            findings += [unknown(check.says, host) for check in unread]
+            yield from kept_if_empty(findings, f"{host} passes all {len(tested)} checks")
 
 
 def _serves_only_other_clusters(checks: tuple[ClientFinding, ...]) -> bool:
