@@ -79,7 +79,7 @@ class DeletionSearch(Service):
             for other_id, log in logs.items():
                 if other_id not in failed_ids and not log.doubt:
                     deleted |= logged_deletions(log.entries, gone, listing.at)
-            if not deleted or logs[hsm_id].doubt:
+            if not deleted or len(deleted) < len(gone) or logs[hsm_id].doubt:  # one without a deletion may be lost
                 return ()
             counts = self.use(EarlierCounts).changes_since(cluster, hsm_id, metric, listing.at - _COUNT_BEFORE)
             if counts is None:

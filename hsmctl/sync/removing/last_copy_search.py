@@ -12,7 +12,7 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Failed
+from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
@@ -34,6 +34,7 @@ from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import RemovalRisks
 from hsmctl.sync.rules.removing.listed_copies import (
@@ -195,7 +196,7 @@ class LastCopySearch:
         return unshown
 
     def _check(self) -> None:
-        """Run a sync check, and then read which HSMs have failed, and the stored problems."""
+        """Run a sync check, and note what it could not see."""
         connection = self._connection
         cluster_id = self._cluster.cluster_id
         self._report: CoverageReport
@@ -206,22 +207,23 @@ class LastCopySearch:
             failures = {EvidenceLevel.HOST: str(error)}
             self._report = judge(ClusterEvidence(cluster_id=cluster_id, active=(), failures=failures))
         evidence = self._report.evidence
-        self._cluster = connection.account.cluster(cluster_id)
-        health = connection.use(SafetyChecks).unhealthy(self._cluster)
-        unhealthy = evidence.unhealthy if isinstance(health, Failed) else health.value
-        self._failed_ids = failed_hsm_ids(self._cluster, unhealthy)
+        self._failure = ""
+        self._read_state()
         if EvidenceLevel.LOGIN in self._levels:
             excused_count = 0 if self._failed_ids.isdisjoint(self._leaving) else len(self._failed_ids)
-            self._failure = why_incomplete(self._report, excused_count)
-            self._failure = self._failure or evidence.failures.get(EvidenceLevel.CONTROL, "")
+            failure = why_incomplete(self._report, excused_count) or evidence.failures.get(EvidenceLevel.CONTROL, "")
+            self._failure = failure or self._failure
         elif evidence.failures:
             _logger.warning("could not check fully for a last copy: %s", "; ".join(evidence.failures.values()))
-        if isinstance(health, Failed) and not self._failure:
-            self._failure = str(health.error)
-        self._recall()
 
-    def _recall(self) -> None:
-        """Read the cluster's observations, including that of this check even if it could not be stored."""
+    def _read_state(self) -> None:
+        """Read which HSMs have failed, and the observations, including this check's even if it could not be stored."""
+        self._cluster = self._connection.account.cluster(self._cluster.cluster_id)
+        health = self._connection.use(SafetyChecks).unhealthy(self._cluster)
+        if isinstance(health, Failed):
+            self._failure = self._failure or str(health.error)
+            health = Ok(frozenset(self._report.evidence.unhealthy))
+        self._failed_ids = failed_hsm_ids(self._cluster, health.value)
         now = self._connection.clock.now()
         observations: Sequence[Observation] = ()
         try:
@@ -260,7 +262,8 @@ class LastCopySearch:
                 self._read_keys_of_each_hsm()
         except HsmctlError as error:
             self._obstacle = join_text(": ", (str(error), error.hint))
-        self._recall()
+        if topics:
+            self._read_state()
 
     def _read_keys_of_each_hsm(self) -> None:
         """Read once more if the applications of a busy cluster have spoiled the first reading."""
@@ -275,13 +278,16 @@ class LastCopySearch:
         cluster = self._cluster
         reader = self._connection.use(EarlierCounts)
         recent = cache(partial(reader.recent, cluster))
+        series = self._report.evidence.series
+        # The HSM may since have followed a deletion that an earlier check has found.
+        current_checks = self._observations if self._is_preview else [*filter(None, [self._report.observation])]
 
         def read(hsm_id: str) -> RemovalCounts:
             keys = recent(KEY_METRIC)
             if hsm_id in self._failed_ids or not keys.get(hsm_id):
                 keys = reader.until_last_of(cluster, hsm_id, KEY_METRIC, keys)
             if hsm_id not in self._failed_ids:
-                return RemovalCounts(keys=keys, free_users=self._report.evidence.series.get(USER_METRIC, {}))
+                return RemovalCounts(keys=keys, free_users=series.get(USER_METRIC, {}))
             free_users = reader.until_last_of(cluster, hsm_id, USER_METRIC, recent(USER_METRIC))
             is_merged = partial(reader.is_last_merged, cluster, hsm_id)
             failed = next(hsm for hsm in cluster.hsms if hsm.hsm_id == hsm_id)
@@ -290,6 +296,7 @@ class LastCopySearch:
             return RemovalCounts(
                 keys=keys,
                 free_users=free_users,
+                deletions=stored_deletions(current_checks, hsm_id),
                 are_merged=is_merged(KEY_METRIC, keys) or is_merged(USER_METRIC, free_users),
                 replacements=replacements | {bought.hsm_id: bought.ended for bought in purchases if bought.replaces},
             )
@@ -297,8 +304,8 @@ class LastCopySearch:
         try:
             return {hsm_id: read(hsm_id) for hsm_id in self._leaving}
         except HsmctlError as error:
-            recent_keys = self._report.evidence.series.get(KEY_METRIC, {})
-            return dict.fromkeys(self._leaving, RemovalCounts(keys=recent_keys, error=str(error)))
+            unread = RemovalCounts(keys=series.get(KEY_METRIC, {}), free_users=series.get(USER_METRIC, {}))
+            return dict.fromkeys(self._leaving, replace(unread, error=str(error)))
 
     def _with_earlier_counts(self, hsm: LeavingHsm) -> RemovalCounts:
         if not hsm.may_have_stale_counts:

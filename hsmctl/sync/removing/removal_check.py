@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -55,27 +54,27 @@ class RemovalCheck(Service):
             return plan
         earlier_steps = plan.steps[: plan.steps.index(deletions[0])]
         gains_hsm = any(step.action == ClusterAction.CREATE_HSM for step in earlier_steps)
-        risks = self._risks(cluster, _leaving_hsm_ids(deletions[0], plan), gains_hsm=gains_hsm)
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
+        risks = self._risks(cluster, _inputs(deletions[0], plan, unchecked_reason), gains_hsm=gains_hsm)
         steps = list(plan.steps)
         for step in deletions:
-            inputs = LastCopyInputs(leaving=_leaving_hsm_ids(step, plan), unchecked_reason=unchecked_reason)
-            step_risks = risks if inputs.leaving else self._risks(cluster, ())
-            if inputs.leaving or step_risks.copies:
-                check = no_last_copy(cluster.cluster_id, step_risks, inputs)
-                if step_risks.rests_on_counts and self.context.conveniences.late_counts:
-                    check = awaiting_new_counts(check, unchecked_reason)
+            inputs = _inputs(step, plan, unchecked_reason)
+            check = no_last_copy(cluster.cluster_id, risks, inputs)
+            if risks.rests_on_counts and self.context.conveniences.late_counts:
+                check = awaiting_new_counts(check, unchecked_reason)
+            if risks.copies or not inputs.is_last:  # else it is added when the plan runs
                 steps[steps.index(step)] = _with_check(step, check)
         return replace(plan, steps=tuple(steps)).with_waivers({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
         recheck = partial(self._recheck, self.clock.now())
-        playbook = playbook.with_required_check(
-            ClusterAction.DELETE_HSM, SafetyCheck.LAST_COPY, recheck, _add_missing_check
-        )
-        return replace(playbook, readers={**playbook.readers, SafetyCheck.MOST_KEYS: self._await_counts})
+        action = ClusterAction.DELETE_HSM
+        playbook = playbook.with_required_check(action, SafetyCheck.LAST_COPY, recheck, _add_missing_check)
+        runner = playbook.runners[action]
+        upgraded = replace(runner, upgrade=lambda step, plan: _without_most_keys(runner.upgrade(step, plan)))
+        return replace(playbook, runners={**playbook.runners, action: upgraded})
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a stored login and a client host."""
@@ -116,50 +115,38 @@ class RemovalCheck(Service):
         """Repeat the check just before a deletion. If it rests on counts, they must be newer than the run."""
         inputs = LastCopyInputs.of(planned.inputs)
         terms = RepairTerms.of(planned.inputs)
-        may_wait = planned.marks.awaits_counts is not None and self.context.conveniences.late_counts
-        counted_since = None
-        if may_wait:
-            counted_since = self.clock.now() if terms.fault else started
         cluster = self.account.cluster(results["cluster_id"])
-        if counted_since and (not terms.fault or terms.hidden_keys is not None):
-            self.use(SafetyChecks).await_counts(cluster, counted_since)
-        while terms.fault and (
-            hsm := next((hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving), None)
-        ):
-            guard = self.examine(cluster, hsm)
-            old_counts = guard.leaving.decision.why_counts_are_old(counted_since)
+        since = None
+        if planned.marks.awaits_counts is not None and self.context.conveniences.late_counts:
+            since = self.clock.now() if terms.fault else started
+            if not terms.fault or terms.hidden_keys is not None:
+                self.use(SafetyChecks).await_counts(cluster, since)
+        while terms.fault and (hsms := [hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving]):
+            guard = self.examine(cluster, hsms[0])
+            old_counts = guard.leaving.decision.why_counts_are_old(since)
             can_improve = bool(old_counts) if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
-            if not (counted_since and can_improve) or self.clock.now() - counted_since > _COUNTS_SETTLE_WITHIN:
+            if not (since and can_improve) or self.clock.now() - since > _COUNTS_SETTLE_WITHIN:
                 risks = replace(guard.risks, failure=guard.risks.failure or old_counts)
                 return replace(guard, risks=risks).check_deletion(inputs, terms)
             self.clock.sleep(max(1.0, self.connection.poll_interval))
-            self.use(SafetyChecks).await_counts(cluster, counted_since if old_counts else self.clock.now())
+            self.use(SafetyChecks).await_counts(cluster, since if old_counts else self.clock.now())
             cluster = self.account.cluster(cluster.cluster_id)
-        return no_last_copy(cluster.cluster_id, self._risks(cluster, inputs.leaving, counted_since), inputs)
-
-    def _await_counts(self, planned: Precondition, results: StepResults) -> Precondition:
-        """Make only the wait of an earlier release's check; the check for last copies follows it."""
-        if planned.marks.awaits_counts is not None:
-            self.use(SafetyChecks).await_counts(self.account.cluster(results["cluster_id"]), self.clock.now())
-        return replace(planned, holds=True)
+        return no_last_copy(cluster.cluster_id, self._risks(cluster, inputs, since), inputs)
 
     def _risks(
-        self,
-        cluster: Cluster,
-        hsm_ids: Collection[str],
-        counted_since: datetime | None = None,
-        *,
-        gains_hsm: bool = False,
+        self, cluster: Cluster, inputs: LastCopyInputs, since: datetime | None = None, *, gains_hsm: bool = False
     ) -> RemovalRisks:
-        """Return what the removal of these HSMs can destroy; without any, what that of the cluster's last HSM can.
+        """Return what a removal can destroy. Unlike a repair, it accepts no HSM that is unreached or uncounted.
 
-        Unlike a repair, it accepts no HSM whose keys are not listed or no longer counted.
+        Args:
+            since: How new the counts must be.
         """
         ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
-        leaving = ids_with_keys.intersection(hsm_ids or ids_with_keys)
+        leaving = ids_with_keys.intersection(inputs.leaving)
         if not leaving or not has_keys(cluster):
             return RemovalRisks(basis="it holds no keys")
-        if not hsm_ids and staying_hsms(cluster, (), self.use(SafetyChecks).known_unhealthy(cluster)):
+        is_only_hsm = inputs.is_last and leaving == ids_with_keys
+        if is_only_hsm and staying_hsms(cluster, (), self.use(SafetyChecks).known_unhealthy(cluster)):
             return RemovalRisks(basis="the cluster is restored from its backup")
         search = LastCopySearch(self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm)
         risks = search.risks()
@@ -171,16 +158,15 @@ class RemovalCheck(Service):
             if decision.staying_ids and not hsm.is_counted:
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             failures += (hsm.doubt, search.unchecked_staying if hsm.is_silent else "")
-        failures.append(decision.why_counts_are_old(counted_since))
+        failures.append(decision.why_counts_are_old(since))
         return replace(risks, failure=next(filter(None, failures), ""))
 
 
-def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
-    """Return the HSMs that this step and the later ones delete; none for another kind of step.
-
-    The last HSM of a cluster counts as remaining, because the cluster is restored from its backup.
-    """
-    return tuple(deletion.hsm for deletion in remaining_deletions(step, plan) if not deletion.last)
+def _inputs(step: Step, plan: Plan, unchecked_reason: str) -> LastCopyInputs:
+    """Name the HSMs of this deletion and the later ones. The last of a cluster stays until it is its own turn."""
+    own, *later = remaining_deletions(step, plan)
+    leaving = (own.hsm, *(deletion.hsm for deletion in later if not deletion.last))
+    return LastCopyInputs(leaving=leaving, is_last=bool(own.last), unchecked_reason=unchecked_reason)
 
 
 def _with_check(step: Step, check: Precondition) -> Step:
@@ -192,6 +178,16 @@ def _add_missing_check(step: Step, plan: Plan) -> Step:
     if not remaining_deletions(step, plan):
         return step
     reasons = {precondition.key: precondition.waived for precondition in step.preconditions}
-    reason = reasons.get(SafetyCheck.COUNTS) or reasons.get(SafetyCheck.MOST_KEYS, "")
-    inputs = LastCopyInputs(leaving=_leaving_hsm_ids(step, plan), unchecked_reason=reason)
+    inputs = _inputs(step, plan, reasons.get(SafetyCheck.COUNTS) or reasons.get(SafetyCheck.MOST_KEYS, ""))
     return _with_check(step, no_last_copy(plan.target, RemovalRisks(basis=BEFORE_DELETION), inputs))
+
+
+def _without_most_keys(step: Step) -> Step:
+    """Let the check for last copies take over the wait for new counts from that check of earlier releases."""
+    checks = {check.key: check for check in step.preconditions}
+    if most_keys := checks.pop(SafetyCheck.MOST_KEYS, None):
+        checks[SafetyCheck.LAST_COPY] = awaiting_new_counts(
+            checks[SafetyCheck.LAST_COPY], most_keys.unchecked_keys_reason
+        )
+        return replace(step, preconditions=tuple(checks.values()))
+    return step

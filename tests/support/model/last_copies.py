@@ -84,6 +84,10 @@ def loses_its_counts(scene):
     scene.cluster.hsms[scene.faulty].counts[:] = [(0, None)]
 
 
+def has_no_host(scene):
+    scene.cluster.obstacles.add("host down")
+
+
 def hides_logs(scene):
     scene.cloud.obstacles.add("logs denied")
 
@@ -119,6 +123,21 @@ AT_RISK = {
     "the others outgrow a dead one": ("plain", gets_new_key, PAUSE, is_dead, PAUSE, others_get_new_key, waits(DAY)),
     "the others outgrow its key of KMS": ("key store", gets_new_key, is_degraded, PAUSE, others_get_new_key, PAUSE),
     "CloudWatch has dropped its counts": ("plain", gets_new_key, PAUSE, is_dead, PAUSE, is_planned, loses_its_counts),
+    "deletions hide that it is behind": (
+        "unlisted user",
+        *(is_checked, falls_silent, PAUSE, others_get_new_key, PAUSE, others_get_new_key, PAUSE),
+        *(alone_has(UNLISTED_KEYS[0]), PAUSE, others_delete("kek-1"), others_delete("kek-2")),
+    ),
+    "a rotation hides the loss of a listed key": (
+        "plain",
+        *(is_checked, falls_silent, PAUSE, others_get_new_key, PAUSE, others_delete("kek-2"), PAUSE),
+        alone_has("kek-1"),
+    ),
+    "it has since followed a deletion": (
+        "plain",
+        *(is_checked, falls_silent, PAUSE, others_delete("kek-2"), PAUSE, is_checked),
+        *(all_delete("kek-2"), PAUSE, gets_new_key, PAUSE, has_no_host),
+    ),
     "a deletion explains only one": ("plain", is_checked, falls_silent, gets_new_key, PAUSE, others_delete("kek-2")),
     "it has followed the deletion": (
         "plain",

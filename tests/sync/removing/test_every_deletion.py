@@ -11,6 +11,7 @@ from support.model.last_copies import (
     hides_logs,
     is_checked,
     is_dead,
+    lacks,
     others_delete,
     playing,
     waits,
@@ -18,6 +19,7 @@ from support.model.last_copies import (
 from support.model.timeline import DAY
 
 from hsmctl.app.root import root
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.extended
@@ -171,6 +173,38 @@ def test_parking_stops_if_its_last_hsm_dies_on_the_way():
 
         scene.cloud.before_deletion = kill_last
         assert "no working HSM would be left" in delete(scene, "hsm remove all").err
+
+
+def test_the_last_hsm_of_a_parking_is_searched_if_another_has_joined():
+    with playing("plain") as scene:
+        *_, last_id = scene.cluster.hsms
+
+        def die_before_last_deletion(kind, fields):
+            if kind == "step-done" and fields["number"] == 4:
+                scene.cloud.mishaps.dies = 1
+
+        scene.cloud.after_record = die_before_last_deletion
+        delete(scene, "hsm remove all", UNEQUAL)
+        scene.cloud.add_hsm(scene.cluster.cluster_id, "eu-central-1a")
+        waits(DAY)(scene)
+        scene.cluster.create_key(last_id, "cu_ops")
+        PAUSE(scene)
+        (operation_id,) = scene.cloud.open_operations
+        assert names_risk(scene.run(f"operation resume {operation_id} {UNEQUAL} --confirm 4d5e6f"))
+
+
+def test_a_replacement_that_fails_while_each_hsm_is_read_does_not_stay():
+    with playing("plain", lacks("kek-1"), waits(DAY)) as scene:
+        old_ids = {*scene.cluster.hsms}
+        copies = scene.cluster.copies
+
+        def fail_when_read_alone(name, among=None):
+            if among is not None and len(among) == 1 and not old_ids.issuperset(among):
+                scene.cloud.set_state(scene.cluster.cluster_id, *among, HsmState.DEGRADED)
+            return copies(name, among)
+
+        scene.cluster.copies = fail_when_read_alone
+        assert "the new HSM has failed" in delete(scene, "hsm replace --repair").err
 
 
 @pytest.mark.parametrize("size", [1, 2])

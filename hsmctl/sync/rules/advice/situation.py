@@ -39,6 +39,7 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
+from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
@@ -375,7 +376,7 @@ class Situation:
         """Return what the decision about last copies says of an HSM, from stored checks and recent counts alone."""
         decision = RemovalDecision(
             cluster=self.cluster,
-            counts={hsm_id: RemovalCounts(keys=self.key_counts)},
+            counts={hsm_id: RemovalCounts(keys=self.key_counts, deletions=stored_deletions(self.observations, hsm_id))},
             failed_ids=failed_hsm_ids(self.cluster, self.unhealthy),
             now=self.now,
             observations=self.observations,

@@ -59,12 +59,12 @@ def logged_deletions(
 def missed_times(
     deleted: Mapping[int | str, datetime], followed: Collection[int | str], own_counts: Sequence[Sample]
 ) -> tuple[datetime, ...]:
-    """Return the times of the deletions that the HSM has missed.
+    """Return the times of the deletions that the HSM has missed; none if its count dropped for an unknown reason.
 
     Args:
         followed: The keys or users whose deletion its own log shows.
-        own_counts: Its counts since the listing. A drop that its log does not explain can be any of the deletions.
+        own_counts: Its counts since the listing.
     """
-    drops = int(sum(max(0, old.value - new.value) for old, new in pairwise(own_counts)))
-    times = sorted(at for name, at in deleted.items() if name not in followed)
-    return tuple(times[max(0, drops - len(followed)) :])
+    if sum(max(0, old.value - new.value) for old, new in pairwise(own_counts)) > len(followed):
+        return ()
+    return tuple(sorted(at for name, at in deleted.items() if name not in followed))

@@ -28,7 +28,7 @@ from hsmctl.state.rules.observation import NEVER, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, SyncFinding
-from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions, stored_deletions
+from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, owner_names
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
 from hsmctl.sync.rules.removing.last_counts import CountsOverTime, LastCounts, noted_counts
@@ -49,6 +49,7 @@ class RemovalCounts:
     """Whether its last counts are known only for a longer period, in which some count changed."""
     replacements: Mapping[str, datetime] = field(default_factory=dict)
     """As for `CountsOverTime.has_stand_in`."""
+    deletions: MissedDeletions = field(default_factory=MissedDeletions)
     error: str = ""
 
 
@@ -151,12 +152,10 @@ class LeavingHsm:
     @cached_property
     def extra_keys(self) -> int:
         """How many more keys it has, or has had, than every HSM that stays."""
-        keys = self._keys.undeleted
-        comparisons = [self._compare(keys)]
+        leads = [self.totals.surplus.get(self.hsm_id, 0), self._noted_extra_keys]
         if not self._are_all_keys_listed:
-            comparisons.append(self._compare(keys, self.decision.problems))
-        leads = [comparison.surplus.get(self.hsm_id, 0) for comparison in comparisons]
-        return max(*leads, keys.outgrown_surplus(self.keys_cleared_at), self._noted_extra_keys)
+            leads.append(self.unlisted.surplus.get(self.hsm_id, 0))
+        return max(*leads, self._keys.undeleted.outgrown_surplus(self.keys_cleared_at))
 
     @cached_property
     def extra_users(self) -> int:
@@ -251,12 +250,12 @@ class LeavingHsm:
     @cached_property
     def totals(self) -> UnlistedCounts:
         """How its number of keys compares with those of the HSMs that stay."""
-        return self._compare(self._keys)
+        return self._compare(self._keys.undeleted)
 
     @cached_property
     def unlisted(self) -> UnlistedCounts:
         """The same without the keys that a reading has listed."""
-        return self._compare(self._keys, self.decision.problems)
+        return self._compare(self._keys.undeleted, self.decision.problems)
 
     def last_counts(self) -> LastCounts:
         """Return what to remember of a silent HSM."""
@@ -298,20 +297,14 @@ class LeavingHsm:
     def _keys(self) -> CountsOverTime:
         counts = self.counts
         return CountsOverTime(
-            self.hsm_id, self.decision.staying_ids, counts.keys, counts.earlier_keys, self._deletions.keys
+            self.hsm_id, self.decision.staying_ids, counts.keys, counts.earlier_keys, self.counts.deletions.keys
         )
 
     @cached_property
     def _users(self) -> CountsOverTime:
         users = _negated(self.counts.free_users)
         earlier_users = _negated(self.counts.earlier_free_users)
-        return CountsOverTime(self.hsm_id, self.decision.staying_ids, users, earlier_users, self._deletions.users)
-
-    @cached_property
-    def _deletions(self) -> MissedDeletions:
-        if self.is_silent:
-            return stored_deletions(self.decision.observations, self.hsm_id)
-        return MissedDeletions()
+        return CountsOverTime(self.hsm_id, self.decision.staying_ids, users, earlier_users, self.counts.deletions.users)
 
     @cached_property
     def _lacked_keys(self) -> set[object]:

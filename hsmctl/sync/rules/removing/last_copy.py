@@ -27,6 +27,8 @@ class LastCopyInputs(Inputs):
 
     leaving: tuple[str, ...]
     """The HSM of the step, and those that later steps delete."""
+    is_last: bool = False
+    """Whether the plan leaves no HSM after this one, so that the cluster is restored from its backup."""
     keys: tuple[str, ...] = ()
     """The percent-encoded names of the keys and users at risk; a waiver covers these and no others."""
     unchecked_reason: str = ""
