@@ -240,7 +240,7 @@ class Hsms(Service):
 
     def _delete_then_add(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
         """Return the steps that delete `hsm` and then create a new HSM at its IP address, for --keep-ip."""
-        remaining = [other for other in cluster.active_hsms if other.hsm_id != hsm.hsm_id]
+        remaining = staying_hsms(cluster, (hsm.hsm_id,), self.unhealthy_ids(cluster))
         if len(remaining) < KEEP_IP_MIN_REMAINING:
             raise Conflict(
                 f"{hsm.hsm_id} cannot keep its address",
@@ -279,7 +279,8 @@ class Hsms(Service):
         if not hsms:
             return ()
         removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
-        to_nothing = not sum(keep.values()) and has_keys_on_hsms(cluster)
+        keeps_keys = any(hsm not in hsms and not hsm.creation_failed for hsm in existing_hsms(cluster))
+        to_nothing = not keeps_keys and not joining and has_keys_on_hsms(cluster)
         working = staying_hsms(cluster, (), self.unhealthy_ids(cluster))
         hsms = sorted(hsms, key=lambda hsm: (hsm in working, not hsm.creation_failed))
         preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)

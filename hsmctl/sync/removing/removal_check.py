@@ -29,7 +29,7 @@ from hsmctl.sync.rules.removing.listed_copies import connection_shortfall
 from hsmctl.sync.rules.repairing.repair_guard import RepairGuard, RepairTerms
 
 _COUNTS_SETTLE_WITHIN = timedelta(minutes=30)
-"""How long a repair waits until its new HSM has enough counts."""
+"""How long a deletion waits until a new HSM has enough counts."""
 
 
 class RemovalCheck(Service):
@@ -121,17 +121,29 @@ class RemovalCheck(Service):
             since = self.clock.now() if terms.fault else started
             if not terms.fault or terms.hidden_keys is not None:
                 self.use(SafetyChecks).await_counts(cluster, since)
-        while terms.fault and (hsms := [hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving]):
-            guard = self.examine(cluster, hsms[0])
-            old_counts = guard.leaving.decision.why_counts_are_old(since)
-            can_improve = bool(old_counts) if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
-            if not (since and can_improve) or self.clock.now() - since > _COUNTS_SETTLE_WITHIN:
-                risks = replace(guard.risks, failure=guard.risks.failure or old_counts)
-                return replace(guard, risks=risks).check_deletion(inputs, terms)
+        deadline = self.clock.now() + _COUNTS_SETTLE_WITHIN
+        while True:
+            check, can_improve = self._judge(cluster, inputs, terms, since)
+            if not (since and can_improve) or self.clock.now() > deadline:
+                return check
             self.clock.sleep(max(1.0, self.connection.poll_interval))
-            self.use(SafetyChecks).await_counts(cluster, since if old_counts else self.clock.now())
+            self.use(SafetyChecks).await_counts(cluster, self.clock.now())
             cluster = self.account.cluster(cluster.cluster_id)
-        return no_last_copy(cluster.cluster_id, self._risks(cluster, inputs, since), inputs)
+
+    def _judge(
+        self, cluster: Cluster, inputs: LastCopyInputs, terms: RepairTerms, since: datetime | None
+    ) -> tuple[Precondition, bool]:
+        """Return the present result, and whether more counts can change it."""
+        hsm = next((hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving), None)
+        if hsm is None or not terms.fault:
+            risks = self._risks(cluster, inputs, since)
+            check = no_last_copy(cluster.cluster_id, risks, inputs)
+            return check, risks.may_settle and not check.met and not inputs.keys
+        guard = self.examine(cluster, hsm)
+        old_counts = guard.leaving.decision.why_counts_are_old(since)
+        can_improve = bool(old_counts) if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
+        risks = replace(guard.risks, failure=guard.risks.failure or old_counts)
+        return replace(guard, risks=risks).check_deletion(inputs, terms), can_improve
 
     def _risks(
         self, cluster: Cluster, inputs: LastCopyInputs, since: datetime | None = None, *, gains_hsm: bool = False
@@ -157,7 +169,9 @@ class RemovalCheck(Service):
         for hsm in decision.hsms:
             if decision.staying_ids and not hsm.is_counted:
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
-            failures += (hsm.doubt, search.unchecked_staying if hsm.is_silent else "")
+            if hsm.is_silent and self.connection.host_names(cluster):
+                failures.append(search.unchecked_staying)
+            failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
         return replace(risks, failure=next(filter(None, failures), ""))
 
@@ -186,8 +200,7 @@ def _without_most_keys(step: Step) -> Step:
     """Let the check for last copies take over the wait for new counts from that check of earlier releases."""
     checks = {check.key: check for check in step.preconditions}
     if most_keys := checks.pop(SafetyCheck.MOST_KEYS, None):
-        checks[SafetyCheck.LAST_COPY] = awaiting_new_counts(
-            checks[SafetyCheck.LAST_COPY], most_keys.unchecked_keys_reason
-        )
+        reason = most_keys.unchecked_keys_reason
+        checks[SafetyCheck.LAST_COPY] = awaiting_new_counts(checks[SafetyCheck.LAST_COPY], reason)
         return replace(step, preconditions=tuple(checks.values()))
     return step

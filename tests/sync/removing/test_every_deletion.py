@@ -1,8 +1,10 @@
 """Every command that deletes an HSM, and the advice, agree on whether a last copy is at risk."""
 
 import re
+from dataclasses import replace
 
 import pytest
+from support.model.faulty_hsm import SETTINGS, FaultyScene
 from support.model.last_copies import (
     AT_RISK,
     PAUSE,
@@ -16,7 +18,8 @@ from support.model.last_copies import (
     playing,
     waits,
 )
-from support.model.timeline import DAY
+from support.model.timeline import DAY, HOUR
+from support.model.walk import walking
 
 from hsmctl.app.root import root
 from hsmctl.aws.cluster import HsmState
@@ -205,6 +208,39 @@ def test_a_replacement_that_fails_while_each_hsm_is_read_does_not_stay():
 
         scene.cluster.copies = fail_when_read_alone
         assert "the new HSM has failed" in delete(scene, "hsm replace --repair").err
+
+
+@pytest.mark.parametrize("seed", [1, 9])
+def test_a_replacement_on_a_busy_cluster_waits_until_the_new_hsm_has_enough_counts(seed):
+    with walking(replace(SETTINGS["key store"], seed=seed, changes_an_hour=600)) as walk:
+        scene = FaultyScene(walk)
+        scene.cloud.before_deletion = lambda *_: None
+        waits(2 * HOUR)(scene)
+        ran = delete(scene, "hsm replace")
+        assert ran.code == ExitCode.OK, ran.err
+
+
+def test_without_a_stored_password_a_silent_hsm_stays_until_the_others_were_checked():
+    with playing("plain", falls_silent) as scene:
+        scene.machine.context = replace(scene.machine.context, user="", crypto_users=(), password=None)
+        assert "no sync check has covered" in delete(scene, "hsm remove").err
+
+
+def test_an_hsm_that_aws_could_not_create_does_not_keep_the_cluster_from_being_restored():
+    with playing("plain", others_are_deleted, waits(DAY)) as scene:
+        cluster_id = scene.cluster.cluster_id
+        scene.cloud.full_zones = {"eu-central-1b"}
+        scene.run("hsm add orders --zone eu-central-1b")
+        assert len(scene.cloud.states(cluster_id)) == 2
+        assert delete(scene, "hsm remove", SMALL).code == ExitCode.OK
+
+
+def test_a_dead_hsm_is_not_among_the_three_that_keeping_an_address_needs():
+    with playing("plain", is_dead) as scene:
+        scene.cloud.add_hsm(scene.cluster.cluster_id, "eu-central-1b")
+        waits(DAY)(scene)
+        *_, new_id = scene.cluster.hsms
+        assert "only 2 ACTIVE HSMs would remain" in scene.run(f"hsm replace {new_id} --keep-ip --dry-run").err
 
 
 @pytest.mark.parametrize("size", [1, 2])

@@ -229,6 +229,11 @@ def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(wor
     assert "connected to 2 of 3" in planned(world, stored, f"hsm remove {SICK}").out
 
 
+def test_without_a_client_host_equal_counts_suffice_for_a_degraded_hsm(world):
+    FAULTS["hsm-degraded"](world)
+    assert planned(world, replace(world.context, clients=()), f"hsm remove {SICK}").code == ExitCode.OK
+
+
 def test_a_key_stays_at_risk_if_the_second_check_fails(world, stored):
     list_keys(world, "sole")
     world.clock.sleep = lambda _: world.consoles.cluster.down.update(app1=Unreachable("app1", "no answer"))

@@ -71,6 +71,8 @@ class RemovalRisks:
     """Why the HSMs were not read one by one."""
     rests_on_counts: bool = False
     """Whether there may be keys that only the counts show."""
+    may_settle: bool = False
+    """Whether a refusal may be due only to the few counts that a new HSM of a busy cluster has."""
     password_command: str = ""
     """The command that says where the passwords of `owners_to_list` are."""
 

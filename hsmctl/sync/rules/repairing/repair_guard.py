@@ -119,9 +119,7 @@ class RepairGuard:
             return self.leaving.awaits_first_counts
         if self.risks.obstacle:
             return self.evidence.sees_every_key and self._is_unverified(terms)
-        is_listed_key_at_risk = any(not copy.is_unlisted for copy in self.risks.copies)
-        unlisted = self.leaving.unlisted
-        return unlisted.smallest > 1 and not unlisted.surplus and not is_listed_key_at_risk
+        return self.risks.may_settle
 
     @property
     def is_current(self) -> bool:
