@@ -138,6 +138,11 @@ AT_RISK = {
         *(is_checked, falls_silent, PAUSE, others_delete("kek-2"), PAUSE, is_checked),
         *(all_delete("kek-2"), PAUSE, gets_new_key, PAUSE, has_no_host),
     ),
+    "its count drops after a surplus": (
+        "plain",
+        *(gets_new_key, falls_silent, PAUSE, is_planned, others_get_new_key, PAUSE),
+        *(all_delete("kek-2"), PAUSE, is_dead, waits(2 * HOUR)),
+    ),
     "a deletion explains only one": ("plain", is_checked, falls_silent, gets_new_key, PAUSE, others_delete("kek-2")),
     "it has followed the deletion": (
         "plain",

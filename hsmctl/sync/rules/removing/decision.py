@@ -297,7 +297,7 @@ class LeavingHsm:
     def _keys(self) -> CountsOverTime:
         counts = self.counts
         return CountsOverTime(
-            self.hsm_id, self.decision.staying_ids, counts.keys, counts.earlier_keys, self.counts.deletions.keys
+            self.hsm_id, self.decision.staying_ids, counts.keys, counts.earlier_keys, counts.deletions.keys
         )
 
     @cached_property
@@ -318,13 +318,18 @@ class LeavingHsm:
 
     @property
     def _noted_extra_keys(self) -> int:
-        """What an earlier search has found, unless all its keys were listed since or its count has changed."""
+        """What an earlier search has found, unless all its keys were listed since or it follows the others again.
+
+        A change of its count shows that. On a silent HSM only a rise does, since it can have dropped another key.
+        """
         if self._are_all_keys_listed and self.decision.evidence.reaches_all:
             return 0
         keys = self._keys
         noted, noted_at = noted_counts(self.decision.observations, self.hsm_id, self.keys_cleared_at)
         is_blurred = keys.was_counted_alone or self.counts.are_merged
-        if keys.last_value not in (None, noted.own_keys) and not (is_blurred and noted_at >= keys.last_at):
+        change = 0 if keys.last_value is None else keys.last_value - (noted.own_keys or 0)
+        follows_others = change > 0 if self.is_silent else change != 0
+        if follows_others and not (is_blurred and noted_at >= keys.last_at):
             return 0
         return noted.extra_keys + noted.deleted_keys - keys.deletions_counted_by(noted_at)
 
