@@ -74,6 +74,7 @@ def test_the_judge_notices_a_lost_key():
         year = Year(team, seed=0)
         holder, *others = team.orders.hsms
         team.orders.lose("kek-1", others)
+        team.cloud.timeline.sleep(HOUR)
         change(year, team.orders, f"hsm remove {holder} --cluster orders --allow-unequal x --allow-last-copy x")
     assert year.judge.counts[LOST_KEYS] == 1
 

@@ -95,14 +95,14 @@ def failed_hsm(year, cluster):
 def _host_fault(year, cluster, fault, *, needs_client_check=False):
     name = cluster.host if cluster is year.team.billing else year.chance.choice((FIRST_HOST, SECOND_HOST))
     host = year.team.hosts[name]
-    earlier_checks = year.client_checks
+    earlier_checks = year.client_checks[name]
     host.faults.add(fault)
 
     def is_visible():
         """A sync check uses the first host that works, and no library. The rest waits for a client check."""
         if "silent" in host.faults:
             return False
-        return (name == cluster.host and not needs_client_check) or year.client_checks > earlier_checks
+        return (name == cluster.host and not needs_client_check) or year.client_checks[name] > earlier_checks
 
     return Fault(
         cluster=cluster,
@@ -129,14 +129,14 @@ def broken_local(year, _):
     """One of two application servers that run hsmctl themselves gets a wrong CA."""
     server = year.chance.choice(year.servers)
     host = server.hosts[LOCAL]
-    earlier_checks = year.client_checks
+    earlier_checks = year.client_checks[server.name]
     host.faults.add("wrong CA")
     return Fault(
         cluster=year.team.orders,
         names=(LOCAL,),
         lasts=lambda: "wrong CA" in host.faults,
         mend=host.faults.clear,
-        is_visible=lambda: year.client_checks > earlier_checks,  # no other machine reaches it
+        is_visible=lambda: year.client_checks[server.name] > earlier_checks,  # no other machine reaches it
         machine=server,
     )
 

@@ -69,7 +69,8 @@ class YearJudge:
     def _judge_fault(self, fault, pages):
         evidence = f"{fault.kind} {fault.names[0]}: {[page.says for page in pages]}"
         if any(name in f"{page.about} {page.says}" for page in pages for name in fault.names):
-            self._paged.add(fault)
+            if fault.is_visible():  # otherwise the page is about something else of that host or HSM
+                self._paged.add(fault)
         elif fault in self._paged and (fault.is_visible() or not any(page.is_unknown for page in pages)):
             self._count(EARLY_ENDS, evidence)
             self._judged.add(fault)

@@ -46,7 +46,8 @@ class Year:
         self.chance = Random(seed)
         self.judge = YearJudge(self.cloud.timeline)
         self.events = Counter()
-        self.client_checks = 0
+        self.client_checks = Counter()
+        """How often each host has answered a client check."""
         self.cron, self.exporter, self.nagios, self.laptop, self.colleague = (
             Member(team, name) for name in ("cron", "exporter", "nagios", "laptop", "colleague")
         )
@@ -124,12 +125,12 @@ class Year:
         self.events["client checks"] += 1
         for cluster in self._sizes:
             self.cron.run(f"client check --cluster {cluster.name}")
+        self.client_checks.update(name for name, host in self.team.hosts.items() if "silent" not in host.faults)
         for server in self.servers:
             server.hosts[LOCAL].addresses = self.team.addresses(self.team.orders, self.team.orders.hsms)
             server.run("client check --cluster orders")
+            self.client_checks[server.name] += 1
             self._ask_status()
-        self.client_checks += 1
-        self.judge.follow_faults()
 
     def monitor_loses_state(self):
         self.events["lost state folders"] += 1
