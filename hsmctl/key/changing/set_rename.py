@@ -78,7 +78,7 @@ class KeyAttributes(Service):
 
         def find_more(search: KeySearch) -> None:
             if "id" in wanted:
-                search.find_certificates()
+                search.find_loose_certificates()
             elif "label" in wanted and any(key.is_certificate for key in search.keys):
                 find_chains(search, scope.names)
             search.find_each(namesake_searches)

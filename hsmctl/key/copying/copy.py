@@ -42,6 +42,7 @@ from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
 from hsmctl.key.creating.wait_step import replication_check
 from hsmctl.key.finding.chain_warnings import copy_warnings
 from hsmctl.key.finding.public_keys import public_key_of
+from hsmctl.key.finding.stored_chains import StoredChains, certificates_of
 from hsmctl.key.planned_tokens import PlannedTokens, token_uses
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, allows_duplicate, plan_names, with_label_checks
 from hsmctl.key.rules.copy_rules import (
@@ -137,20 +138,24 @@ class KeyCopy(Service):
 
         def find_originals(search: KeySearch) -> None:
             search.find_candidates(names)
-            search.find_certificates()
+            if any(key.is_certificate or key.identity.object_class is ObjectClass.PRIVATE for key in search.keys):
+                search.find_certificates()
 
         source_content, source_inputs = self._read_end(source, "from", find_originals)
         selected = tuple(choose(source_content.keys))
         if not selected:
             raise NotFound("no key to copy", f"no key on {source.replica.name} matches", source.command("key list"))
         objects = (*selected, *public_keys_of(selected, source_content.keys))
-        certificates = [key for key in objects if key.is_certificate] + certificates_left(objects, source_content.keys)
+        certificates = certificates_of(objects, source_content.keys)
+        has_issuers = bool(certificates and StoredChains(source_content.keys).issuers(certificates))
 
         def find_namesakes(search: KeySearch) -> None:
             search.find_labels(key.identity.label for key in objects)
             search.find_identities(key.identity for key in objects if not key.identity.label)
-            if certificates:  # the target may have them, or their issuers, under other labels
-                search.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
+            if has_issuers:  # the target may have them under other labels
+                search.find_certificates()
+            else:
+                search.find_labels(certificate.identity.label for certificate in certificates)
 
         target_content, target_inputs = self._read_end(target, "to", find_namesakes)
         label_checks: tuple[Precondition, ...] = ()

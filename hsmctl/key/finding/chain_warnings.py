@@ -12,12 +12,12 @@ from datetime import datetime
 from itertools import count
 
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.key.finding.stored_chains import StoredChains
+from hsmctl.key.finding.stored_chains import StoredChains, certificates_of
 from hsmctl.key.rules.import_templates import issuer_label
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.stored_certificate import is_ca_certificate
-from hsmctl.token.rules.whole_key import WholeKey, certificates_left, private_keys, retired_certificates, whole_keys
+from hsmctl.token.rules.whole_key import WholeKey, private_keys, retired_certificates, whole_keys
 
 
 def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
@@ -81,7 +81,7 @@ def copy_warnings(
     selected: Sequence[Key], objects: Sequence[Key], on_target: Sequence[Key], command: Callable[..., str]
 ) -> Iterator[str]:
     """Yield the issuers that the target will lack, under whatever label; `command` copies objects by their URIs."""
-    certificates = [*(key for key in selected if key.is_certificate), *certificates_left(selected, objects)]
+    certificates = certificates_of(selected, objects)
     if not certificates:
         return
     chains = StoredChains(objects)

@@ -15,6 +15,7 @@ from hsmctl.base.certificate_signatures import is_issued_by, issuer_of, subject_
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
+from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.stored_certificate import certified_fingerprint
 from hsmctl.token.rules.whole_key import certificates_left
 
@@ -104,10 +105,18 @@ class StoredChains:
 
 
 def find_chains(search: KeySearch, names: Sequence[KeyName]) -> None:
-    """Add all certificates to a search for `names`, and the keys of those above and below the named ones."""
-    search.find_certificates()
-    named = [key for key in search.keys if any(name.fits(key) for name in names)]
-    certificates = [*(key for key in named if key.is_certificate), *certificates_left(named, search.keys)]
-    if certificates:
-        chains = StoredChains(search.keys)
+    """If the named objects are or have certificates, add all others, and the keys of those above and below them."""
+
+    def named_certificates() -> list[Key]:
+        named = [key for key in search.keys if any(name.fits(key) for name in names)]
+        return certificates_of([*named, *other_halves(named, search.keys)], search.keys)
+
+    if named_certificates():
+        chains = StoredChains(search.find_certificates())
+        certificates = named_certificates()
         search.find_related([*certificates, *chains.issuers(certificates), *chains.issued_by(certificates)])
+
+
+def certificates_of(selected: Sequence[Key], objects: Sequence[Key]) -> list[Key]:
+    """Return the selected certificates, and those of the selected private keys."""
+    return [*(key for key in selected if key.is_certificate), *certificates_left(selected, objects)]

@@ -14,11 +14,11 @@ from hsmctl.key.io.issuing import CheckedRequest
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
 from hsmctl.key.using.certificates import KeyCertificates
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.token_opener import find_one
 
 
 class CertificateIssuer(Service):
@@ -59,13 +59,14 @@ class CertificateIssuer(Service):
         if ca_file:
             file_certificates = KeyFormats().certificates(ca_file)
         with self.connection.token_opener.open_first(replicas, seconds) as (replica, token):
-            key = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
+            search = KeySearch.for_token(token)
+            key = search.find_part(name, (ObjectClass.PRIVATE,), replica.name)
             ca_certificate = certificates.own_certificate(
-                token, key, file_certificates or certificates.stored_certificates(replica, token, key)
+                token, key, file_certificates or certificates.stored_certificates(replica, search, key)
             )
             # Each certificate's DER encoding is its PKCS#11 attribute `value`. The CA's own comes first.
             chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *file_certificates)]
-            stored_issuers = [] if file_certificates else certificates.stored_issuers(token, chain[0])
+            stored_issuers = [] if file_certificates else certificates.stored_issuers(search, chain[0])
             issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers)
         fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.purposes[0], "names": issued.names}
         self.journal.append("certificate-issued", {**fields, "purposes": order.purposes, "certificate": issued.facts})

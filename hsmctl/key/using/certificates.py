@@ -44,6 +44,7 @@ from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.whole_key import whole_key_of
 from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
@@ -197,13 +198,16 @@ class KeyCertificates(Service):
         )
 
     def stored_certificates(
-        self, replica: Replica, token: Token, key: Key, hint: str = "--ca-cert FILE"
+        self, replica: Replica, search: KeySearch, key: Key, hint: str = "--ca-cert FILE"
     ) -> list[Imported]:
-        """Return the certificates on the token that belong to `key`.
+        """Return the certificates on the token that belong to `key`; a root's name spares reading all others.
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
-        certificates = KeySearch.for_token(token).find_whole(key).certificates
+        certificates = search.find_whole(key).certificates
+        if not (certificates and all(self._is_valid_root(certificate.der) for certificate in certificates)):
+            search.find_certificates()
+            certificates = whole_key_of(key, search.keys).certificates
         if not certificates:
             why = f"{replica.name} has no certificate for this key"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
@@ -218,11 +222,11 @@ class KeyCertificates(Service):
             raise errors[0]
         return parsed_certificates
 
-    def stored_issuers(self, token: Token, der: bytes) -> list[bytes]:
+    def stored_issuers(self, search: KeySearch, der: bytes) -> list[bytes]:
         """Return the chain of issuers of the certificate `der`, as far as the token stores it, as DER."""
         if is_self_signed(der):
             return []
-        stored = (key.der for key in token.objects.find({"class": 1}))
+        stored = (key.der for key in search.find_certificates())
         return chain_of(der, [other for other in stored if certified_key(other)], self.clock.now())[1:]
 
     def certificate_of_key(self, replicas: Sequence[Replica], name: KeyName, *, seconds: float) -> str:
@@ -233,8 +237,9 @@ class KeyCertificates(Service):
         """
 
         def read_pem(replica: Replica, token: Token) -> str:
-            private = find_one(token, name, (ObjectClass.PRIVATE,), replica.name)
-            certificate = self.own_certificate(token, private, self.stored_certificates(replica, token, private))
+            search = KeySearch.for_token(token)
+            private = search.find_part(name, (ObjectClass.PRIVATE,), replica.name)
+            certificate = self.own_certificate(token, private, self.stored_certificates(replica, search, private))
             return PemBlock("CERTIFICATE", bytes(certificate.template["value"])).pem.decode()
 
         return self.connection.token_opener.read(replicas, seconds, read_pem)
@@ -253,9 +258,10 @@ class KeyCertificates(Service):
         def export_from_token(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
             search = KeySearch.for_token(token)
             key = search.find_part(name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
+            all_certificates = search.find_certificates()
             if key.is_certificate:
                 data = KeyFormats().encode_public_object(key, {"value": key.der}, encoding)
-                return data, renewal_warnings(token, key, key.der)
+                return data, renewal_warnings(all_certificates, key, key.der)
             store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
             namesakes = [other for other in search.keys if other.is_certificate and name.fits(other)]
             if namesakes and not search.find_whole(key).certificates:
@@ -265,10 +271,10 @@ class KeyCertificates(Service):
                     "to export that certificate: "
                     + Command("key cert export", exact_uris(search.keys)(namesakes[0]), cluster=SAME_CLUSTER),
                 )
-            stored = self.stored_certificates(replica, token, key, store)
+            stored = self.stored_certificates(replica, search, key, store)
             der = bytes(self.own_certificate(token, key, stored).template["value"])
             data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
-            return data, renewal_warnings(token, key, der)
+            return data, renewal_warnings(all_certificates, key, der)
 
         return self.connection.token_opener.read(replicas, seconds, export_from_token)
 
@@ -285,13 +291,20 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.read(replicas, seconds, read_certificates)
 
+    def _is_valid_root(self, der: bytes) -> bool:
+        """Return whether a certificate needs neither issuers nor a renewal."""
+        if not (certified_key(der) and is_self_signed(der)):
+            return False
+        start, end = validity_period(der)
+        return start <= self.clock.now() < end
+
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
-def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
+def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes) -> tuple[str, ...]:
     """Return a warning for each stored certificate of the same key that starts or expires later than `der`.
 
     Args:
@@ -301,7 +314,6 @@ def renewal_warnings(token: Token, named: Key, der: bytes) -> tuple[str, ...]:
     if not public_key:
         return ()
     start, end = validity_period(der)
-    certificates = token.objects.find({"class": 1})
     warnings = []
     for other in certificates:
         if other == named or certified_key(other.der) != public_key:

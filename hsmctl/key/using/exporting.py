@@ -20,7 +20,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.public_keys import load_public_key
 from hsmctl.key.using.certificates import renewal_warnings
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import pair_of
+from hsmctl.token.key_search import KeySearch, pair_of
 from hsmctl.token.rules.key import Key, ObjectClass, text
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import USES
@@ -52,10 +52,11 @@ class KeyExport(Service):
 
         def encode_objects(replica: Replica, token: Token) -> tuple[Key, bytes, tuple[str, ...]]:
             keys = [_find_exportable(replica, token, name) for name in names]
+            search = KeySearch.for_token(token)
             warnings: tuple[str, ...] = ()
             for key in keys:
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
-                    warnings += renewal_warnings(token, key, key.der)
+                    warnings += renewal_warnings(search.find_certificates(), key, key.der)
             return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
         return self.connection.token_opener.read(replicas, seconds, encode_objects)
