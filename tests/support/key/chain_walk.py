@@ -1,12 +1,12 @@
 """A seeded walk over the life of keys whose certificates share issuers, on which every printed command is pasted.
 
 A command may cost a key in use its certificate or an issuer only if a warning names that key. A pasted command may cost
-it nothing, and nothing may cost it its name.
+it nothing, and nothing may cost it its name. To spare commands, a name is tried only after an object that could answer
+to it has changed, and at the end.
 """
 
 from __future__ import annotations
 
-import json
 import logging
 import re
 from collections import Counter
@@ -45,6 +45,7 @@ class ChainWalk:
         self._authorities = [OutsideCa("Issuing", root), OutsideCa("Issuing", root)]  # one name, two keys
         self._keys: list[KeyInUse] = []
         self._done = Counter[str]()
+        self._rows: list[dict] = []
 
     def run(self, steps: int) -> Counter[str]:
         """Return how often each kind of step was taken."""
@@ -55,14 +56,18 @@ class ChainWalk:
             if self._colleague and step % 2 == 0:
                 self._add_namesake(self._random.choice(self._keys))
             self._random.choice(kinds)(self._random.choice(self._keys))
+        for key in self._keys:
+            self._try_name(key, "at the end", with_certificate=True)
         return self._done
 
     def _add(self, maker: str) -> None:
-        name = self._site.plant_as(maker, self._random.choice(("rsa", "ec", "ec")), next(self._labels))
+        kind = self._random.choice(("rsa", "ec", "ec"))
+        name = self._site.plant_as(maker, kind, next(self._labels), certified=maker == "keytool")
         if maker == "keytool":  # it takes the alias as the id
             self._site.key(f"set {name} id={name.encode().hex()}")
         key = KeyInUse(name, self._site.key(f"export {name}").out, is_alias=maker == "keytool")
         self._keys.append(key)
+        self._rows = self._site.rows()
         self._renew(key)
 
     def _renew(self, key: KeyInUse) -> None:
@@ -79,7 +84,7 @@ class ChainWalk:
             key.name = name
             self._do(f"rename {other} {name}")
             return
-        is_stored = key.name in self._stored().values()
+        is_stored = key.name in _certificates(self._rows).values()
         if is_stored:
             self._do(f"rename 'pkcs11:object={key.name};type=cert' {other}")
         key.needs = _digests(chain)
@@ -101,7 +106,7 @@ class ChainWalk:
     def _change_certificate(self, key: KeyInUse) -> None:
         """Delete or rename one of the key's certificates, but not its alias."""
         if digests := key.needs[key.is_alias :]:
-            uri = f"'pkcs11:object={self._stored()[self._random.choice(digests)]};type=cert'"
+            uri = f"'pkcs11:object={_certificates(self._rows)[self._random.choice(digests)]};type=cert'"
             self._do(self._random.choice((f"delete {uri}", f"rename {uri} {next(self._labels)}")), may_announce=True)
 
     def _copy(self, key: KeyInUse) -> None:
@@ -109,8 +114,8 @@ class ChainWalk:
             return
         ran = self._site.key(f"copy {key.name}", DONE_OR_REFUSED)  # the target may have it under an earlier name
         pasted = [self._site.key(hint, DONE_OR_REFUSED) for hint in _hints(ran.out + ran.err) if "--from" in hint]
-        if all(copy.code == ExitCode.OK for copy in (ran, *pasted)) and key.needs and key.needs[0] in self._stored():
-            assert self._stored("beta").keys() >= set(key.needs), ran.out + ran.err
+        if all(copy.code == ExitCode.OK for copy in (ran, *pasted)) and key.needs:
+            assert _certificates(self._site.rows("beta")).keys() >= set(key.needs), ran.out + ran.err
             self._done["copy"] += 1
 
     def _add_namesake(self, key: KeyInUse) -> None:
@@ -126,26 +131,34 @@ class ChainWalk:
         logging.getLogger(__name__).warning("key %s", line)
         ran = self._site.key(line)
         said = ran.out + ran.err
-        stored = self._stored()
+        before = self._rows
+        self._rows = self._site.rows()
+        changed = [row for row in (*before, *self._rows) if row not in before or row not in self._rows]
+        stored = _certificates(self._rows)
         warnings = " ".join(text for text in said.splitlines() if re.search("breaks the chain|loses its", text))
         for key in self._keys:
-            assert self._site.key(f"export {key.name}").out == key.public_pem, said
             if lost := [digest for digest in key.needs if digest not in stored]:
                 assert may_announce, said
                 assert key.name in warnings, said
                 key.needs = key.needs[: key.needs.index(lost[0])]
                 self._done["announced"] += 1
-            elif key.needs and "delete" in line:
-                exported = x509.load_pem_x509_certificate(self._site.key(f"cert export {key.name}").out.encode())
-                assert exported.public_key() == load_pem_public_key(key.public_pem.encode()), said
+            labels = {key.name, f"{key.name}-pub", *([""] if key.is_alias else [])}
+            if key.name in line or any(row["label"] in labels for row in changed):
+                self._try_name(key, said, with_certificate="delete" in line)
         for hint in _hints(said) if pastes else ():
             self._done["hint"] += 1
             self._do(hint + (" --now test" if hint.startswith("delete") else ""), pastes=False)
 
-    def _stored(self, on: str = "") -> dict[str, str]:
-        """Return the labels of the stored certificates by their SHA-256."""
-        rows = json.loads(self._site.key("cert list -o json", on=on).out)["data"]["certificates"]
-        return {row["sha256"]: row["label"] for row in rows}
+    def _try_name(self, key: KeyInUse, said: str, *, with_certificate: bool) -> None:
+        assert self._site.key(f"export {key.name}").out == key.public_pem, said
+        if with_certificate and key.needs:
+            exported = x509.load_pem_x509_certificate(self._site.key(f"cert export {key.name}").out.encode())
+            assert exported.public_key() == load_pem_public_key(key.public_pem.encode()), said
+
+
+def _certificates(rows: list[dict]) -> dict[str, str]:
+    """Return the labels of the certificates in a listing by their SHA-256."""
+    return {row["fingerprint"]: row["label"] for row in rows if row["object_class"] == "certificate"}
 
 
 def _hints(said: str) -> list[str]:
