@@ -126,7 +126,8 @@ class Probes:
         if not ended_readings:
             return (success,)
         oldest = min(ended_readings, key=lambda reading: reading.at)
-        region = RegionMetrics(labels=labels, statuses=statuses, read=all(reading.read for reading in ended_readings))
+        is_read = all(reading and reading.read for reading in readings or listing)  # else the others would seem gone
+        region = RegionMetrics(labels=labels, statuses=statuses, read=is_read)
         collection = MetricsCollection(places=(region,), at=oldest.at, took=oldest.took)
         gauges = [family for family in families(collection, self.clock.now()) if not family.counts]
         return success, *gauges

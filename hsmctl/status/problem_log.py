@@ -15,9 +15,9 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.text_format import printable
 from hsmctl.status.rules.problem import Problem, ProblemIdentity, StatusSeverity
 from hsmctl.status.rules.problem_words import what_is_wrong
-from hsmctl.status.rules.sources import BlindSpot, blind_spots, blind_spots_of_work
+from hsmctl.status.rules.sources import BlindSpot
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.rules.unfinished import UnfinishedWork
+from hsmctl.status.rules.unfinished import UnfinishedWork, blind_spots_of_work
 
 _LOG_LEVELS = {
     StatusSeverity.CRITICAL: logging.ERROR,
@@ -72,7 +72,7 @@ class ProblemLog:
             for status in statuses:
                 cluster = status.cluster
                 title = f"{cluster.name} ({cluster.cluster_id})" if cluster.name else cluster.cluster_id
-                self._update(cluster.cluster_id, f"{title}: ", status.problems, blind_spots(status))
+                self._update(cluster.cluster_id, f"{title}: ", status.problems, status.blind_spots)
             if expected_ids is None:
                 expected_ids = self._reported.keys() - {_NO_CLUSTER}
             for cluster_id in sorted({*expected_ids} - {status.cluster.cluster_id for status in statuses}):

@@ -27,7 +27,6 @@ from hsmctl.status.io.known_clusters import KnownClusters
 from hsmctl.status.periodic_sync import PeriodicSyncChecks
 from hsmctl.status.problem_log import ProblemLog
 from hsmctl.status.region_collector import LISTING, RegionCollector
-from hsmctl.status.rules.sources import blind_spots
 from hsmctl.status.status import StatusChecks, StatusOptions
 
 LABELS = {"context": "prod", "region": "eu-central-1"}
@@ -77,7 +76,7 @@ def test_a_deleted_cluster_is_logged_once(log, lines):
 
 def test_a_healthy_cluster_has_no_blind_spot():
     (status,) = statuses_of()
-    assert blind_spots(status) == []
+    assert status.blind_spots == ()
 
 
 @pytest.mark.parametrize("name", [name for name, situation in SITUATIONS.items() if situation.hides is not AWS_FAILS])
@@ -87,7 +86,7 @@ def test_what_a_failed_read_hides_lies_in_a_blind_spot(name):
     (hidden,) = statuses_of(*situation.causes, situation.hides)
     listed = {problem.identity for problem in hidden.problems}
     vanished = [problem for problem in seen.problems if problem.identity not in listed]
-    assert [problem.says for problem in vanished if not any(spot.hides(problem) for spot in blind_spots(hidden))] == []
+    assert [problem.says for problem in vanished if not any(spot.hides(problem) for spot in hidden.blind_spots)] == []
 
 
 @pytest.mark.parametrize(
@@ -102,13 +101,13 @@ def test_what_a_failed_read_hides_lies_in_a_blind_spot(name):
 def test_a_gap_in_counts_is_unseen_while_its_hsm_has_failed(change, is_hidden):
     (seen,) = statuses_of(FAULTS["key-missing"])
     (later,) = statuses_of(change)
-    assert any(spot.hides(seen.problems[0]) for spot in blind_spots(later)) == is_hidden
+    assert any(spot.hides(seen.problems[0]) for spot in later.blind_spots) == is_hidden
 
 
 def test_a_stored_problem_is_not_kept_for_a_second_day():
     (seen,) = statuses_of(FAULTS["key-missing"], check_keys)
     (later,) = statuses_of(FAULTS["key-missing"], check_keys, lambda world: world.clock.sleep(25 * 3600))
-    assert not any(spot.hides(seen.problems[0]) for spot in blind_spots(later))
+    assert not any(spot.hides(seen.problems[0]) for spot in later.blind_spots)
 
 
 def with_password_file(world, tmp_path, mode):

@@ -98,6 +98,18 @@ def test_probes_are_answered_from_memory_until_a_reading_fails_or_nobody_asks():
         assert served.regions[0].size() == 1
 
 
+def test_a_region_is_not_read_until_all_its_clusters_are():
+    world = World(plane=FakePlane(three_hsms(), replace(three_hsms(), cluster_id=OTHER)))
+    free = Event()
+    with probes(east=world) as served:
+        served.targets("me:1", LONG)
+        values(served, cluster=CLUSTER)
+        world.plane.clusters = lambda ids=(): (free.wait(), deny())
+        is_read = values(served, 0)["hsmctl_place_read"]
+        free.set()
+    assert not is_read
+
+
 def test_the_pages_over_http():
     with probes(east=World()) as served, serve_in_background("127.0.0.1", 0, served.families, served) as at:
 

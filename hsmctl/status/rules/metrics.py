@@ -23,9 +23,9 @@ from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.key_check import keys_listed_at
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.problem_words import what_is_wrong, what_to_do
-from hsmctl.status.rules.sources import blind_spots, blind_spots_of_work, source_of
+from hsmctl.status.rules.sources import source_of
 from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
+from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, blind_spots_of_work
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
 
 _SCALE = "0 ok, 1 warning, 2 critical, 3 unknown"
@@ -326,7 +326,7 @@ def _problem_info_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
 
 def _blind_spot_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
     for labels, status in _labelled_clusters(regions):
-        yield from (({**labels, **spot._asdict()}, 1) for spot in blind_spots(status))
+        yield from (({**labels, **spot._asdict()}, 1) for spot in status.blind_spots)
     for region in regions:
         for spot in blind_spots_of_work(region.unfinished):
             yield {**_labels_without_cluster(region), **spot._asdict()}, 1

@@ -17,26 +17,29 @@ from hsmctl.net.rules.links import LinkState
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.status.rules.status import ClusterStatus
-from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
 
 _DESCRIPTION = "cluster"
 """The source of what every status shows: the cluster's description, and the errors of this reading."""
 _STORED = "stored checks"
-_JOURNAL = "journal"
+JOURNAL = "journal"
+_REPAIRS = "repairs"
 _COUNTS = "counts"
 _NETWORK = "network"
+_KEY_STORES = "key stores"
+_BACKUPS = "backups"
+_CERTIFICATES = "certificates"
+_HOLDS = "holds"
 _SOURCES_BY_TOPIC = {
     StatusTopic.KEYS: _STORED,
     StatusTopic.USERS: _STORED,
     StatusTopic.REACH: _STORED,
     StatusTopic.CAPACITY: _STORED,
-    StatusTopic.KMS: "key stores",
-    StatusTopic.BACKUP: "backups",
-    StatusTopic.CERTIFICATE: "certificates",
-    StatusTopic.HOLD: "holds",
-    StatusTopic.OPERATION: _JOURNAL,
+    StatusTopic.KMS: _KEY_STORES,
+    StatusTopic.BACKUP: _BACKUPS,
+    StatusTopic.CERTIFICATE: _CERTIFICATES,
+    StatusTopic.HOLD: _HOLDS,
+    StatusTopic.OPERATION: JOURNAL,
 }
 _MEASURED_LIMITS = ("keys", "users", "sessions")
 """The limits whose use CloudWatch reports."""
@@ -63,32 +66,26 @@ def source_of(problem: Problem) -> str:
         return _health_source(problem.about)
     if problem.cause in (Cause.PATH, Cause.LINK_DOWN):
         return _NETWORK
-    if problem.cause in (Cause.DRILL_FAILED, Cause.LEFT_BEHIND):
-        return _JOURNAL
+    if problem.cause is Cause.DRILL_FAILED:
+        return JOURNAL
+    if problem.cause is Cause.LEFT_BEHIND and problem.topic is StatusTopic.HSM:
+        return _REPAIRS
     if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and is_read_now:
         return _counts_source(problem.hsms[0]) if problem.hsms else _COUNTS
-    if problem.topic is StatusTopic.CERTIFICATE and not is_read_now:
+    if problem.topic in (StatusTopic.CERTIFICATE, StatusTopic.KMS) and not is_read_now:
         return _STORED
     if problem.topic is StatusTopic.CAPACITY and problem.about in ("HSMs", *_MEASURED_LIMITS):
         return _DESCRIPTION  # a limit that was not measured is a blind spot of its own
     return _SOURCES_BY_TOPIC.get(problem.topic, _DESCRIPTION)
 
 
-def blind_spots(status: ClusterStatus) -> list[BlindSpot]:
+def blind_spots(facts: Facts, findings: Sequence[Problem]) -> tuple[BlindSpot, ...]:
     """Return what the reading of a cluster could not see; nothing if all was read."""
-    facts = status.facts
-    if facts is None or status.cluster.is_temporary:
-        return []
-    sources = [BlindSpot(source=source) for source in _unread_sources(facts)]
-    subjects = [BlindSpot(topic=topic, about=about) for topic, about in _unseen_subjects(status, facts)]
-    return sources + subjects
-
-
-def blind_spots_of_work(all_work: Sequence[UnfinishedWork]) -> list[BlindSpot]:
-    """Return what the search for a region's unfinished work could not see."""
-    if any(work.state is WorkState.UNKNOWN for work in all_work):
-        return [BlindSpot(source=_JOURNAL)]
-    return []
+    if facts.cluster.is_temporary:
+        return ()
+    sources = (BlindSpot(source=source) for source in _unread_sources(facts))
+    subjects = (BlindSpot(topic=topic, about=about) for topic, about in _unseen_subjects(facts, findings))
+    return *sources, *subjects
 
 
 def _health_source(hsm_id: str) -> str:
@@ -100,17 +97,19 @@ def _counts_source(hsm_id: str) -> str:
 
 
 def _unread_sources(facts: Facts) -> Iterator[str]:
-    outcomes = (
-        (_STORED, facts.memory),
-        (_NETWORK, facts.reach),
-        (_JOURNAL, facts.open_operations),
-        (_JOURNAL, facts.drills),
-        (_SOURCES_BY_TOPIC[StatusTopic.KMS], facts.stores),
-        (_SOURCES_BY_TOPIC[StatusTopic.BACKUP], facts.backups),
-        (_SOURCES_BY_TOPIC[StatusTopic.CERTIFICATE], facts.expiries),
-        (_SOURCES_BY_TOPIC[StatusTopic.HOLD], facts.hold),
-    )
-    yield from (source for source, outcome in outcomes if isinstance(outcome, Failed))
+    outcomes_by_source = {
+        _STORED: (facts.memory,),
+        _NETWORK: (facts.reach,),
+        JOURNAL: (facts.open_operations, facts.drills),
+        _REPAIRS: (facts.open_operations, facts.memory),  # the checks tell which HSM has replaced which
+        _KEY_STORES: (facts.stores,),
+        _BACKUPS: (facts.backups, facts.operations),  # the operations tell whether a cluster is parked
+        _CERTIFICATES: (facts.expiries,),
+        _HOLDS: (facts.hold,),
+    }
+    for source, outcomes in outcomes_by_source.items():
+        if any(isinstance(outcome, Failed) for outcome in outcomes):
+            yield source
     if isinstance(facts.unhealthy, Failed):
         yield from (_health_source(hsm.hsm_id) for hsm in facts.cluster.active_hsms)
     counts = facts.coverage.value.evidence.counts.get(KEY_METRIC, {}) if isinstance(facts.coverage, Ok) else {}
@@ -121,18 +120,20 @@ def _unread_sources(facts: Facts) -> Iterator[str]:
             yield _counts_source(hsm.hsm_id)
 
 
-def _unseen_subjects(status: ClusterStatus, facts: Facts) -> Iterator[tuple[str, str]]:
+def _unseen_subjects(facts: Facts, findings: Sequence[Problem]) -> Iterator[tuple[str, str]]:
     """Yield the topic and `about` of each thing that is unknown although its source has answered.
 
     A stored problem that is unknown only because it is a day old is none of them: it has been kept for that day.
     """
-    for problem in status.problems:
+    for problem in findings:
         is_unknown = problem.severity is StatusSeverity.UNKNOWN or problem.cause is Cause.NO_METRIC
         is_old = problem.as_of is not None and facts.at - problem.as_of > RECENT
         if is_unknown and not is_old and problem.cause is not Cause.UNREAD:
             yield problem.topic, problem.about
+    if isinstance(facts.has_void_csr, Failed):
+        yield StatusTopic.STATE, ""
     if facts.cluster.hsms:
-        measured = {finding.about for finding in status.findings if finding.measurement.usage}
+        measured = {finding.about for finding in findings if finding.measurement.usage}
         yield from ((StatusTopic.CAPACITY, limit) for limit in _MEASURED_LIMITS if limit not in measured)
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):  # the hosts' addresses are not judged meanwhile
         subjects = (problem.finding.subject for problem in facts.open_problems)

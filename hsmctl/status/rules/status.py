@@ -56,6 +56,7 @@ from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks, without_rechecked
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
+from hsmctl.status.rules.sources import BlindSpot, blind_spots
 from hsmctl.status.rules.starting import allow_time_to_start
 from hsmctl.status.rules.sync_findings import LAST_CHECK, judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, EvidenceKind
@@ -80,6 +81,8 @@ class ClusterStatus:
     """Those of keys, users and policies that this run did not read through a client host, and at most counted."""
     hsm_counts: tuple[HsmCounts, ...] = ()
     """The latest counts of each HSM, without their history."""
+    blind_spots: tuple[BlindSpot, ...] = ()
+    """What could not be seen, so that its earlier problems have not ended."""
     facts: Facts | None = None
     """The facts that were judged; None for a status that was not derived from facts."""
 
@@ -105,14 +108,14 @@ def cluster_status(facts: Facts, oldest_backup: timedelta = OLDEST_BACKUP) -> Cl
     findings = add_steps(
         _with_comparison(list(allow_time_to_start(_collect_findings(facts, oldest_backup), facts)), facts), facts
     )
+    ranked = link_consequences(rank_problems(replace(finding, cluster=facts.cluster) for finding in findings), facts)
     return ClusterStatus(
         cluster=facts.cluster,
-        findings=link_consequences(
-            rank_problems(replace(finding, cluster=facts.cluster) for finding in findings), facts
-        ),
+        findings=ranked,
         errors=_fact_errors(facts),
         not_asked=_topics_not_read(facts),
         hsm_counts=_hsm_counts(facts),
+        blind_spots=blind_spots(facts, ranked),
         facts=facts,
     )
 

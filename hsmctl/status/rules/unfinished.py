@@ -32,6 +32,7 @@ from hsmctl.status.rules.problem import (
     rank_problems,
     unread_problem,
 )
+from hsmctl.status.rules.sources import JOURNAL, BlindSpot
 from hsmctl.status.rules.status import ClusterStatus
 
 
@@ -105,6 +106,13 @@ def leftover_work(cluster_id: str, drill: str, cluster: Cluster | None, since: d
 def unread_work(about: str, error: HsmctlError) -> UnfinishedWork:
     """Return an entry which says that a kind of unfinished work, named by `about`, could not be read."""
     return UnfinishedWork(problem=unread_problem(StatusTopic.OPERATION, about, error))
+
+
+def blind_spots_of_work(all_work: Sequence[UnfinishedWork]) -> list[BlindSpot]:
+    """Return what the search for a region's unfinished work could not see."""
+    if any(work.state is WorkState.UNKNOWN for work in all_work):
+        return [BlindSpot(source=JOURNAL)]
+    return []
 
 
 def reported_operation_ids(statuses: Iterable[ClusterStatus]) -> set[str]:
