@@ -220,6 +220,54 @@ def test_a_dead_exporter_pages_once_with_its_address_and_clusters(tmp_path, has_
     assert page["description"].startswith("No answer from mon1:9555. Clusters: lab. Next")
 
 
+@pytest.mark.parametrize(
+    ("later", "name"),
+    [
+        (lambda: DEAD, "HsmctlExporterDown"),
+        (lambda: scrape(AWS_FAILS), "HsmctlNotRead"),
+        (lambda: "", "HsmctlNoMetrics"),
+    ],
+)
+def test_the_silence_of_the_only_exporter_raises_one_alert(tmp_path, later, name):
+    results = replay(tmp_path, exporter([scrape(check_keys)] * 2 + [later()] * 12), [(FIRING, 13)])
+    assert names_of(results.samples[FIRING, 13]) == {name}
+
+
+def test_the_death_of_an_exporter_does_not_end_the_alert_that_it_has_no_cluster(tmp_path):
+    results = replay(tmp_path, exporter([""] * 12 + [DEAD] * 2), [(FIRING, 13)])
+    assert names_of(results.samples[FIRING, 13]) == {"HsmctlNoMetrics"}
+
+
+def probe_of(*changes):
+    """The answer to a probe of the cluster: that of a collection, and whether it has the cluster."""
+    text = scrape(*changes)
+    (labels,) = re.findall(r"(?m)^hsmctl_place_read(\S+)", text)
+    return re.sub(r"(?m)^hsmctl_region_collected.*\n", "", text) + f"hsmctl_probe_success{labels} {CLUSTER in text:d}\n"
+
+
+@pytest.mark.parametrize("gone", [lambda: probe_of(delete_cluster), scrape_of_deleted_named_cluster])
+def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_path, gone):
+    seen = scrape(check_keys)
+    failed = scrape(AWS_FAILS)
+    series = exporter([seen, *[failed] * 12, *[gone()] * 12], "deleted") | exporter([gone()] * 25, "mistyped")
+    series |= exporter([seen, gone(), *[failed] * 23], "failing")
+    not_read = panel_queries()["Not read", "A"]
+    results = replay(tmp_path, series, [(FIRING, 12), (FIRING, 13), (FIRING, 24), (not_read, 24)])
+    assert "HsmctlNotRead" in names_of(results.samples[FIRING, 12], instance="deleted")
+    assert names_of(results.samples[FIRING, 13], instance="deleted") == set()
+    assert {sample.labels["instance"] for sample in results.samples[FIRING, 24]} == {"mistyped", "failing"}
+    assert [sample.value for sample in results.samples[not_read, 24]] == [2]
+
+
+@pytest.mark.parametrize("unseen", [lambda: scrape(CLOUDWATCH_FAILS), lambda: DEAD], ids=["failed read", "dead"])
+def test_a_scrape_between_two_rules_does_not_end_an_alert(tmp_path, unseen):
+    series = exporter([scrape(FAULTS["node-down"])] * 2 + [unseen()] * 2 + [scrape()], step=2)
+    series = {name: values.replace(" ", " _ ") for name, values in series.items()}  # a scrape every two minutes
+    queries = [(FIRING, minute) for minute in range(1, 10)]
+    results = replay(tmp_path, series, queries, records_last=True)
+    assert [minute for _, minute in queries if FAILED_HSM not in names_of(results.samples[FIRING, minute])] == [9]
+
+
 def test_a_failed_job_pages_until_one_passes(tmp_path):
     job = 'namespace="mon",job_name="hsmctl-sync-check-29"'
     series = {

@@ -23,6 +23,7 @@ from hsmctl.base.command import Blank, Command
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT
 from hsmctl.status.rules.recordings import (
+    EMPTIED_PLACE,
     PODLESS_EXPORTER,
     PROBLEM,
     RECORDINGS,
@@ -168,10 +169,10 @@ _FAILED_JOBS = (
 _MONITORING_RULES = (
     _Rule(
         name="HsmctlNotRead",
-        condition="hsmctl_probe_success == 0 or hsmctl_place_read == 0",
+        condition=f"(hsmctl_probe_success == 0 or hsmctl_place_read == 0) unless {EMPTIED_PLACE} == 1",
         summary="A cluster or region cannot be read",
-        description=f"{{{{ $labels.instance }}}} cannot read {{{{ $labels.region }}}}. Clusters:{_CLUSTERS_OF_TARGET}."
-        f" The log of {_EXPORTER} has the reason. Next: " + _command("status"),
+        description=f"{{{{ $labels.instance }}}} cannot read {{{{ $labels.region }}}}, or find its cluster there."
+        f" Clusters:{_CLUSTERS_OF_TARGET}. The log of {_EXPORTER} has the reason. Next: " + _command("status"),
     ),
     _Rule(
         name="HsmctlStale",
@@ -195,9 +196,11 @@ _MONITORING_RULES = (
         " in Kubernetes: kubectl describe pods -l app.kubernetes.io/instance={{ $labels.job }}",
         is_kept=False,
     ),
+    # It does not begin while one of the alerts above gives the reason.
     _Rule(
         name="HsmctlNoMetrics",
-        condition="absent(hsmctl_cluster_level)",
+        condition='absent(hsmctl_cluster_level) unless on () (ALERTS{alertname=~"HsmctlExporterDown|HsmctlNotRead"}'
+        ' unless on () ALERTS{alertname="HsmctlNoMetrics",alertstate="firing"})',
         summary="No cluster is monitored",
         description="Prometheus has no metrics of any cluster. Next, compare its targets with: hsmctl help fleets",
         is_kept=False,

@@ -14,6 +14,7 @@ from typing import Any
 
 from hsmctl.status.rules.recordings import (
     CLUSTER_LEVEL,
+    EMPTIED_PLACE,
     HSM_LEVEL,
     PODLESS_EXPORTER,
     PROBLEM,
@@ -42,8 +43,10 @@ _HOUR = 3600
 _CLUSTER_LEVELS = f"({CLUSTER_LEVEL}{{{_CLUSTERS}}} or hsmctl_cluster_level{{{_CLUSTERS}}})"
 _SILENT = f"{SILENT_CLUSTER}{{{_CLUSTERS}}}"
 _PROBLEMS = f"{PROBLEM}{{{_CLUSTERS}}}"
-_PLACES_READ = f"(hsmctl_place_read{{{_REGIONS}}} or hsmctl_probe_success{{{_REGIONS}}})"
-"""A probe of a deleted cluster fails although its region was read, so the region counts first."""
+_PLACES_READ = (
+    f"({EMPTIED_PLACE}{{{_REGIONS}}} == 1 or hsmctl_probe_success{{{_REGIONS}}} or hsmctl_place_read{{{_REGIONS}}})"
+)
+"""A place whose clusters were deleted counts as read."""
 _EXPORTERS_UP = (
     'min by (exporter) (up{job=~"hsmctl.*",exporter!=""}'
     ' or label_replace(up{job=~"hsmctl.*",exporter=""}, "exporter", "$1", "instance", "(.+)")'
@@ -209,7 +212,9 @@ def _problem_table() -> _Json:
         f"hsmctl_problem_info{{{_CLUSTERS}}}",
         unseen,
         _with_labels(f"{_SILENT} == 1", level="unknown", what="There are no current metrics of this cluster"),
-        _with_labels(f"{_PLACES_READ} == 0", level="unknown", what="AWS cannot be read; the exporter's log says why"),
+        _with_labels(
+            f"{_PLACES_READ} == 0", level="unknown", what="AWS cannot be read, or lacks the cluster; see the log"
+        ),
         _with_labels(down, level="unknown"),
     )
     no_problems = _with_labels(f"({_VERDICT}) == 0", level="ok", what="No problems")

@@ -17,6 +17,9 @@ SCRAPE_TIME = "hsmctl:place:scrape_time_seconds"
 """The time of each place's last scrape, as the evaluation of the rules began."""
 MONITORED_PLACE = "hsmctl:place:monitored"
 """1 for each place until its target is removed, whether or not that target answers."""
+EMPTIED_PLACE = "hsmctl:place:emptied"
+"""For each place that has had a cluster, 1 if AWS says that all are gone, and else 0. A place that never had one may
+be a mistyped target."""
 PROBLEM = "hsmctl:problem:seen_time_seconds"
 """When each problem was last seen, with the labels of `hsmctl_problem_info`."""
 KEPT_ALERT = "hsmctl:alert:unseen_time_seconds"
@@ -43,7 +46,8 @@ _PLACE = "(job, instance, context, region)"
 _CLUSTER = "(job, instance, cluster)"
 _SUBJECT = "(job, instance, context, region, cluster, topic, about)"
 _ALERTS = 'max without (alertstate) (ALERTS{{alertname=~"{}"}})'
-_UNSEEN_PLACE = f"({MONITORED_PLACE} unless on {_PLACE} (hsmctl_place_read == 1 or hsmctl_region_collected == 1))"
+_ANSWERED_PLACE = "(hsmctl_place_read == 1 or hsmctl_region_collected == 1)"
+_UNSEEN_PLACE = f"({MONITORED_PLACE} unless on {_PLACE} {_ANSWERED_PLACE})"
 
 # The last case: a list of targets that was made while AWS failed has the region in place of its clusters.
 _MONITORED_PLACE = f"""\
@@ -56,6 +60,11 @@ group by {_PLACE} (
   or {MONITORED_PLACE} and on (job, context, region)
     min_over_time(hsmctl_probe_success{{instance!~".*/cluster-.*"}}{_GRACE}) == 0
 )"""
+
+_EMPTIED_PLACE = f"""\
+max without (cluster, name) (hsmctl_cluster_level) * 0
+or last_over_time({EMPTIED_PLACE}[1h]) * 0 + 1 and on {_PLACE} {_ANSWERED_PLACE}
+or {EMPTIED_PLACE} * 0 and on {_PLACE} {MONITORED_PLACE}"""
 
 _PROBLEM = f"""\
 hsmctl_problem_info * time()
@@ -96,6 +105,7 @@ or hsmctl_hsm_level"""
 RECORDINGS = {
     SCRAPE_TIME: "timestamp(hsmctl_place_read)",
     MONITORED_PLACE: _MONITORED_PLACE,
+    EMPTIED_PLACE: _EMPTIED_PLACE,
     PROBLEM: _PROBLEM,
     KEPT_ALERT: _KEPT_ALERT,
     SILENT_CLUSTER: _SILENT_CLUSTER,

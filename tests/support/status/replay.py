@@ -89,9 +89,18 @@ def replay(
     queries: Iterable[tuple[str, int]] = (),
     alerts: Iterable[tuple[str, int]] = (),
     step: int = 1,
+    *,
+    records_last: bool = False,
 ) -> Results:
-    """Evaluate the rules in each step of minutes, and these queries and alerts at their minutes."""
-    (folder / "rules.yml").write_text(hsmctl(World(), "metrics", "rules").out)
+    """Evaluate the rules in each step of minutes, and these queries and alerts at their minutes.
+
+    With `records_last`, the alerts see each scrape before the recording rules do, as if it was stored between them.
+    """
+    rules = hsmctl(World(), "metrics", "rules").out
+    if records_last:
+        records = rules[rules.index("      - record:") : rules.index("      - alert:")]
+        rules = rules.replace(records, "") + records
+    (folder / "rules.yml").write_text(rules)
     queries = list(queries)
     test = {
         "interval": f"{step}m",
