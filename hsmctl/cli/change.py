@@ -40,6 +40,7 @@ from hsmctl.cli.change_view import (
     plan_document,
     plan_lines,
     plan_view,
+    short_check_lines,
     short_plan_lines,
 )
 from hsmctl.cli.dry_run import with_opened_keys
@@ -408,6 +409,8 @@ class _ProgressReporter:
                 if self.operation_id not in ("", operation_id):  # a sequel
                     self.headings = None
                     self._say(plan.title)
+                    for line in short_check_lines(plan):
+                        self._say(line)
                 self.operation_id = operation_id
                 self._plan = plan
                 self._row_numbers = {row.step_numbers[0]: row.number for row in plan_rows(plan.steps)}

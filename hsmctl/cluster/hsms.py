@@ -355,10 +355,13 @@ class Hsms(Service):
         return quota_checks
 
     def _record_existing_hsms(self, step: Step, results: StepResults) -> StepResults:
-        """Record the ids of the zone's HSMs, so that the new one can be recognized later."""
+        """Record the ids of the zone's HSMs, to recognize the new one later, and those of the cluster, for its size."""
         self.plane.prepare()
+        hsms = existing_hsms(self.account.cluster(results["cluster_id"]))
+        zone = HsmCreation.of(step.inputs).zone
         return {
-            "known_hsms": " ".join(hsm.hsm_id for hsm in self._hsms_in_zone(HsmCreation.of(step.inputs).zone, results))
+            "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
+            "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
         }
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:

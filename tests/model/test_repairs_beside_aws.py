@@ -3,7 +3,8 @@
 from itertools import count, product
 
 import pytest
-from support.model.cloud import Reading
+from support.model.changes import run_change
+from support.model.cloud import Mishaps, Reading
 from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, with_fault
 from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
@@ -51,6 +52,24 @@ def states(scene):
     return list(scene.cloud.states(scene.cluster.cluster_id).values())
 
 
+def leave_hosts_to_hsmctl(scene):
+    """The cluster's host knows only the faulty HSM and one other."""
+    hosts = scene.machine.consoles
+    scene.cloud.configured = {host: hosts.addresses(host)[:2] for host in hosts.names()}
+
+
+def addresses(scene):
+    return {hsm.address for hsm in scene.cloud.held[scene.cluster.cluster_id].hsms}
+
+
+def stop_repair_after_purchase(scene, hsm_id):
+    when_bought(scene, kill)
+    scene.change(f"hsm replace {hsm_id} --repair --cluster orders")
+    scene.run(f"operation abandon {next(iter(scene.cloud.open_operations))} --reason x")
+    scene.cloud.timeline.sleep(10 * MINUTE)
+    return list(scene.cluster.hsms)[-1]
+
+
 def successor(scene):
     return scene.cloud.successors[scene.faulty]
 
@@ -60,6 +79,7 @@ def test_the_cluster_ends_with_its_size_whenever_aws_replaces_the_hsm(fault, rea
     for position in count(1):
         with with_fault(fault, "key store") as scene:
             scene.cloud.readings = {reading}
+            leave_hosts_to_hsmctl(scene)
             records = []
 
             def note(kind, fields, position=position, records=records):
@@ -69,12 +89,15 @@ def test_the_cluster_ends_with_its_size_whenever_aws_replaces_the_hsm(fault, rea
                     scene.cloud.mishaps.dies = int(is_killed)
 
             scene.cloud.after_record = note
-            ran = scene.change(scene.repair_line)
+            ran = scene.change(f"{scene.repair_line} --update-clients")
             if len(records) < position:
                 assert position > 3, "the repair does not get under way"
                 return
             transcript = f"{records[:position]}\n" + follow(scene, ran)
             assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+            assert {*scene.cloud.configured[scene.cluster.host]} <= addresses(scene), transcript
+            assert scene.machine.consoles.connects(scene.cluster.host), transcript
+            assert scene.run("sync hold list -o json").document["data"] == [], transcript
             assert scene.lost_items == [], transcript
             assert not scene.cluster.differs("kek-1"), transcript
             assert len(scene.cloud.purchases) <= 1, transcript
@@ -147,16 +170,80 @@ def test_the_repairs_hsm_stays_if_another_has_failed_meanwhile():
 
 def test_status_names_the_hsm_that_a_stopped_repair_has_left_over():
     with with_fault(is_dead, "plain") as scene:
-        when_bought(scene, kill)
-        scene.change(scene.repair_line)
-        scene.run(f"operation abandon {next(iter(scene.cloud.open_operations))} --reason x")
-        scene.cloud.timeline.sleep(10 * MINUTE)
-        bought = list(scene.cluster.hsms)[-1]
+        bought = stop_repair_after_purchase(scene, scene.faulty)
         let_aws_replace(scene)
         scene.cloud.timeline.sleep(200 * HOUR)
         status = scene.run("status orders")
         assert status.code == ExitCode.NO
         assert f"{bought} is one HSM too many" in status.out
+
+
+def test_both_hsms_are_left_over_if_aws_overtakes_two_repairs():
+    with with_fault(is_dead, "plain") as scene:
+        second = list(scene.cluster.hsms)[2]
+        scene.cluster.set_dead(second, is_dead=True)
+        scene.cloud.timeline.sleep(12 * MINUTE)
+        for hsm_id in (scene.faulty, second):
+            stop_repair_after_purchase(scene, hsm_id)
+        assert len(states(scene)) == 5
+        for hsm_id in (scene.faulty, second):
+            scene.cloud.begin_replacement(scene.cluster.cluster_id, hsm_id)
+        scene.cloud.timeline.sleep(30 * MINUTE)
+        transcript = follow(scene, scene.run("status orders"))
+        assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+
+
+@pytest.mark.parametrize(("reason", "size"), [("replacing {}", 3), ("more load", 4)])
+def test_an_hsm_that_was_added_for_the_failed_one_is_left_over_but_no_repair_deletes_it(reason, size):
+    with with_fault(is_dead, "plain") as scene:
+        scene.change(f"hsm add orders --zone {ZONES[0]} --allow-degraded '{reason.format(scene.faulty)}'")
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(30 * MINUTE)
+        scene.change(scene.repair_line)
+        assert len(states(scene)) == 4
+        transcript = follow(scene, scene.run("status orders"))
+        assert states(scene) == [HsmState.ACTIVE] * size, transcript
+
+
+def test_a_colleagues_later_hsm_is_not_taken_for_an_order_that_got_no_answer():
+    with with_fault(is_dead, "plain") as scene:
+        run_change(scene, scene.repair_line, Mishaps(lost=True))
+        scene.run(f"operation abandon {next(iter(scene.cloud.open_operations))} --reason x")
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(3 * HOUR)
+        scene.run("status orders")
+        scene.cloud.add_hsm(scene.cluster.cluster_id, ZONES[0])
+        scene.cloud.timeline.sleep(30 * MINUTE)
+        assert "too many" not in scene.run("status orders").out
+
+
+def test_the_repairs_hsm_stays_if_a_colleague_removes_another_meanwhile():
+    with with_fault(is_dead, "key store") as scene:
+        bought = stop_repair_after_purchase(scene, scene.faulty)
+        let_aws_replace(scene)
+        other = list(scene.cluster.hsms)[2]
+        scene.cloud.timeline.later(2 * MINUTE, lambda: scene.cloud.start_deletion(scene.cluster.cluster_id, other))
+        assert f"{bought} is still needed" in scene.change(scene.repair_line).err
+
+
+def test_the_successor_of_another_hsm_does_not_stand_for_a_new_hsm_that_has_failed():
+    def maintain_and_fail(scene):
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, list(scene.cluster.hsms)[2])
+        scene.cloud.timeline.sleep(10 * MINUTE)
+        scene.cluster.set_dead(list(scene.cluster.hsms)[-2], is_dead=True)
+        scene.cloud.timeline.sleep(20 * MINUTE)
+
+    with with_fault(is_dead, "plain") as scene:
+        when_bought(scene, maintain_and_fail)
+        assert "the new HSM has failed" in scene.change(scene.repair_line).err
+        assert scene.faulty in scene.cluster.hsms
+
+
+def test_the_deletion_of_the_repairs_hsm_says_what_cannot_be_checked():
+    with with_fault(is_dead, "key store") as scene:
+        when_bought(scene, let_aws_replace)
+        ran = scene.change(scene.repair_line)
+        assert "the keys of kmsuser were not listed" in ran.err.partition("has taken the place of")[2]
 
 
 def test_an_operation_whose_plan_did_not_name_the_ending_only_prints_the_removal():

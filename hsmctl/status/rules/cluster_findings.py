@@ -109,7 +109,7 @@ def _void_csr_problem(state_finding: Problem, cluster: Cluster) -> Problem:
 
 
 def judge_left_over(facts: Facts) -> Iterator[Problem]:
-    """Report the HSMs that a repair has bought in vain, unless it is still running or the settings ask for so many."""
+    """Report the HSMs that were bought in vain, unless a repair is still running or the settings ask for so many."""
     if len(existing_hsms(facts.cluster)) <= (facts.size.min_hsms or 0):
         return
     for left_over in left_over_hsms(facts.situation):
@@ -123,7 +123,7 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
             severity=StatusSeverity.PENDING if facts.planned else StatusSeverity.WARNING,
             cause=Cause.LEFT_BEHIND,
             brief="one HSM too many",
-            says=f"{hsm_id} is one HSM too many, and is billed: a repair bought it for {left_over.faulty_id}, "
+            says=f"{hsm_id} is one HSM too many, and is billed: it was bought for {left_over.faulty_id}, "
             f"whose place {left_over.successor.hsm_id} has taken",
             about=f"surplus {hsm_id}",
             hsms=(hsm_id,),

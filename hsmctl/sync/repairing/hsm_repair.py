@@ -239,8 +239,9 @@ class HsmRepairs(Service):
         if not successor and (name in situation.actions.deleted_ids or not situation.roster.find(name)):
             return None
         hold = situation.hold if situation.actions.is_hold_for_keys else None
+        deletes = left_over and left_over.is_of_repair
         # A plan without a deletion is not confirmed, so it releases only the hold that this HSM's repair has set.
-        own_hold = hold.identity if hold and (left_over or hold.reason.startswith(name)) else None
+        own_hold = hold.identity if hold and (deletes or hold.reason.startswith(name)) else None
         return self._plan_ending(situation, name, successor, HoldTerms(own_hold=own_hold), waivers)
 
     def _plan_ending(
@@ -257,7 +258,7 @@ class HsmRepairs(Service):
             permissions=_CHECK_PERMISSIONS,
         )
         left_over = _left_over(situation, faulty_id)
-        if left_over is None:
+        if left_over is None or not left_over.is_of_repair:
             return self.use(Hsms).plan_of_steps(f"check {cluster.cluster_id}: {event}", cluster, (wait, last_step))
         own_id = left_over.hsm.hsm_id
         wait = replace(wait, says=f"wait until {left_over.successor.hsm_id} works and has every key")
@@ -333,6 +334,9 @@ class HsmRepairs(Service):
         for hsm in situation.failed_hsms:
             if hsm.hsm_id != left_over_id:
                 raise Conflict(f"{left_over_id} is still needed", f"{hsm.hsm_id} has failed", status)
+        spare_ids = {left_over.hsm.hsm_id for left_over in left_over_hsms(situation)}
+        if left_over_id in {hsm.hsm_id for hsm in existing_hsms(situation.cluster)} - spare_ids:
+            raise Conflict(f"{left_over_id} is still needed", "another HSM has left meanwhile", status)
         for problem in situation.key_problems:
             if not problem.vanished_in and hsms_that_missed_keys([problem]) != {left_over_id}:
                 raise Conflict(f"{left_over_id} may still be needed", problem.finding.says, status)

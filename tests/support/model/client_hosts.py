@@ -31,14 +31,20 @@ class ClientHosts:
         return tuple(self._clusters)
 
     def addresses(self, host):
-        """Somebody keeps the hosts' configurations up to date."""
-        return tuple(member.address for member in self.cloud.held[self._clusters[host].cluster_id].hsms)
+        members = self.cloud.held[self._clusters[host].cluster_id].hsms
+        return self.cloud.configured.get(host, tuple(member.address for member in members))
+
+    def connects(self, host):
+        """A host finds all HSMs through the address of any that answers."""
+        cluster = self._clusters[host]
+        members = self.cloud.held[cluster.cluster_id].hsms
+        return any(member.hsm_id in cluster.reached and member.address in self.addresses(host) for member in members)
 
     @contextmanager
     def open(self, host, cluster_id, config=""):
         self.cloud.call()
         cluster = self._clusters[host]
-        if "host down" in cluster.obstacles or not cluster.reached:
+        if "host down" in cluster.obstacles or not self.connects(host):
             raise Unreachable(f"cloudhsm-cli on {host}", "no answer")
         yield self.console(cluster, cluster.reached)
 

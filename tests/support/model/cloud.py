@@ -75,6 +75,8 @@ class Cloud(FakePlane):
         self.backup_list = ()
         self.readings = set()
         self.refusing_zones = set()
+        self.configured = {}
+        """By client host, addresses that only hsmctl changes. If empty, somebody keeps the hosts up to date."""
         self.successors = {}
         """For each HSM that AWS has begun to replace unasked, the id of the new one."""
         self.first_metrics_after = 10 * MINUTE

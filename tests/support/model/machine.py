@@ -84,7 +84,9 @@ class Machine(World):
         return ContextSession(self.hsmctl(self.context, folder=self.folder), lambda _: None)
 
     def _follow_cloud(self):
-        self.clients.hosts = {host: self.consoles.addresses(host) for host in self.consoles.names()}
+        self.clients.hosts = self.plane.configured or {
+            host: self.consoles.addresses(host) for host in self.consoles.names()
+        }
         self.estate.stores_error = None
         if "kms denied" in self.plane.obstacles:
             self.estate.stores_error = Denied("kms:DescribeCustomKeyStores", "not authorized")

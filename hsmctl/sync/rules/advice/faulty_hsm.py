@@ -119,7 +119,7 @@ class FaultyHsm:
         """Return whether the other HSM is there for this fault. AWS's successor of an HSM has that one's purpose."""
         situation = self.situation
         line = situation.roster.line_of(other.hsm_id)
-        if self.hsm.hsm_id in line or (self.hsm, other) in self._left_over_pairs:
+        if self.hsm.hsm_id in line or {self.hsm.hsm_id, other.hsm_id} in self._left_over_pairs:
             return True
         purchases = filter(self._still_counts, situation.actions.purchases)
         if purposes := [purchase.replaces for purchase in purchases if purchase.replaces and purchase.hsm_id in line]:
@@ -136,8 +136,8 @@ class FaultyHsm:
         return is_extra or self._is_spare or purchase in self._recent_purchases
 
     @cached_property
-    def _left_over_pairs(self) -> list[tuple[Hsm, Hsm]]:
-        return [(left_over.hsm, left_over.successor) for left_over in left_over_hsms(self.situation)]
+    def _left_over_pairs(self) -> list[set[str]]:
+        return [{left_over.hsm.hsm_id, left_over.successor.hsm_id} for left_over in left_over_hsms(self.situation)]
 
     def _has_joined_for_keys(self, other: Hsm) -> bool:
         """Return whether it has enlarged the cluster since a key was found missing."""

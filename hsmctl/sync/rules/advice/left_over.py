@@ -1,4 +1,4 @@
-"""Finds the HSMs that a repair has bought and that are needless, because AWS has replaced the faulty HSM too."""
+"""Finds the HSMs that were bought for a faulty one and are needless, because AWS has replaced that too."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from hsmctl.aws.cluster import Hsm
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.state.rules.observation import RECENT
+from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
 
 
@@ -20,28 +21,44 @@ class LeftOver:
     """The HSM for which it was bought."""
     successor: Hsm
     """AWS's own replacement of that one."""
+    is_of_repair: bool
+    """Whether a repair has bought it, and so may delete it."""
 
 
 def left_over_hsms(situation: Situation) -> Iterator[LeftOver]:
-    """Yield the repairs' HSMs without which the cluster has its size from before the fault, plus later orders."""
-    present_ids = {hsm.hsm_id for hsm in existing_hsms(situation.cluster)}
+    """Yield the bought HSMs without which the cluster has its size from before the fault, plus later orders."""
+    size = len(existing_hsms(situation.cluster))
     for purchase in situation.actions.purchases:
-        successor = _successor(purchase, situation) if purchase.replaces else None
+        successor = _successor(purchase, situation) if purchase.faulty_id and purchase.original else None
         bought = _bought_hsm(purchase, successor, situation) if successor else None
-        later_purchases = (later for later in situation.actions.purchases if later.began > purchase.began)
-        added_since = sum(later.enlarges or later.replaces in present_ids for later in later_purchases)
-        if successor and bought and len(present_ids) > len(purchase.original) + added_since:
-            yield LeftOver(hsm=bought, faulty_id=purchase.replaces, successor=successor)
+        if successor and bought and size > _ordered_size(purchase, situation):
+            is_of_repair = bool(purchase.replaces)
+            yield LeftOver(hsm=bought, faulty_id=purchase.faulty_id, successor=successor, is_of_repair=is_of_repair)
+
+
+def _ordered_size(purchase: Purchase, situation: Situation) -> int:
+    """Return the size before the fault, plus later additions and the HSMs for faulty ones that are still there."""
+    purchases = situation.actions.purchases
+    present_ids = {hsm.hsm_id for hsm in existing_hsms(situation.cluster)}
+    original_ids = {line_id for hsm_id in purchase.original for line_id in situation.roster.line_of(hsm_id)}
+    unfinished = [
+        other
+        for other in purchases
+        if {other.hsm_id, other.faulty_id} <= original_ids and len(other.original) < len(purchase.original)
+    ]
+    later = [other for other in purchases if other.began > purchase.began]
+    added = sum(other.enlarges and not other.faulty_id for other in later)
+    still_needed = sum(other.faulty_id in present_ids for other in (*unfinished, *later))
+    return len(purchase.original) - len(unfinished) + added + still_needed
 
 
 def _successor(purchase: Purchase, situation: Situation) -> Hsm | None:
     """Return what has replaced the faulty HSM. For a day, that may also be a stranger on another interface."""
-    if successor := situation.roster.successor_of(purchase.replaces, situation.cluster, purchase.faulty_place):
+    was_deleted = purchase.faulty_id in situation.actions.deleted_ids
+    place = None if was_deleted else purchase.faulty_place  # any later HSM can get a freed address
+    if successor := situation.roster.successor_of(purchase.faulty_id, situation.cluster, place):
         return successor
-    is_explained = purchase.replaces in (
-        *situation.actions.deleted_ids,
-        *(hsm.hsm_id for hsm in situation.cluster.hsms),
-    )
+    is_explained = was_deleted or any(hsm.hsm_id == purchase.faulty_id for hsm in situation.cluster.hsms)
     if is_explained or situation.now - purchase.ended > RECENT:
         return None
     return _only_stranger(purchase, existing_hsms(situation.cluster, purchase.zone), situation)
@@ -51,8 +68,14 @@ def _bought_hsm(purchase: Purchase, successor: Hsm, situation: Situation) -> Hsm
     """Return the HSM of a purchase, or its own successor. If the order got no answer, it is the AZ's only new one."""
     hsms = [hsm for hsm in existing_hsms(situation.cluster, purchase.zone) if hsm != successor]
     if not purchase.hsm_id:
-        return _only_stranger(purchase, hsms, situation)
+        return _only_stranger(purchase, [hsm for hsm in hsms if not _came_later(hsm, purchase, situation)], situation)
     return next((hsm for hsm in hsms if purchase.hsm_id in situation.roster.line_of(hsm.hsm_id)), None)
+
+
+def _came_later(hsm: Hsm, purchase: Purchase, situation: Situation) -> bool:
+    """Return whether the cluster was seen without that HSM, long after the order."""
+    seen = situation.roster.find(situation.roster.line_of(hsm.hsm_id)[-1])
+    return bool(seen and seen.joined_after and seen.joined_after - purchase.ended > LONGEST_REPLACEMENT)
 
 
 def _only_stranger(purchase: Purchase, hsms: Sequence[Hsm], situation: Situation) -> Hsm | None:

@@ -618,7 +618,12 @@ def waiting_advice(failed: Hsm, situation: Situation) -> str:
 
 
 def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
-    """Return the step that deletes a repair's needless HSM. Unlike a removal, it waits and passes the hold."""
+    """Return the step that deletes a needless HSM. Unlike a removal, a repair waits and passes its hold."""
+    if not left_over.is_of_repair:
+        options = {"--update-clients": situation.has_client_hosts}
+        remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=situation.cluster.cluster_id, options=options)
+        removal = NextStep(StepAction.REPLACE, f"Remove {left_over.hsm.hsm_id}", "", remove, due=True)
+        return next(iter(changing_cluster_steps(situation)), removal)
     command = situation.repair_command(left_over.faulty_id)
     says = f"That deletes {left_over.hsm.hsm_id} once {left_over.successor.hsm_id} has every key."
     return NextStep(StepAction.REPLACE, "Finish the repair", says, command, due=True)

@@ -72,10 +72,17 @@ class Purchase:
     faulty_place: str | None = None
     """That HSM's interface, or else its address."""
     original: tuple[str, ...] = ()
-    """The cluster's HSMs when that repair was planned."""
+    """The cluster's HSMs when that repair was planned, or else when the HSM was ordered."""
+    added_for: str = ""
+    """The failed HSM that the reason for `hsm add --allow-degraded` names, as the advised one does."""
     zone: str = ""
     enlarges: bool = False
     """Whether its operation deletes no HSM."""
+
+    @property
+    def faulty_id(self) -> str:
+        """The HSM whose place it is to take; empty if none."""
+        return self.replaces or self.added_for
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,10 +121,15 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     despite_failure=any(check.waived for check in record.step.preconditions),
                     zone=StepHsm.of(record.step.inputs).zone,
                     enlarges=not hsm_deletions(operation.plan.steps),
+                    original=tuple(record.before.get("cluster_hsms", "").split()),
                 )
                 if repaired:
                     place = repaired.place
                     purchase = replace(purchase, replaces=repaired.hsm, faulty_place=place, original=repaired.known)
+                elif purchase.enlarges:
+                    reasons = " ".join(check.waived for check in record.step.preconditions)
+                    named_ids = (hsm_id for hsm_id in (*purchase.beside, *purchase.original) if hsm_id in reasons)
+                    purchase = replace(purchase, added_for=next(named_ids, ""))
                 purchases.setdefault(operation.target, []).append(purchase)
     changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
     deleted_ids = frozenset(deletion.hsm for deletion in hsm_deletions(changing_steps))

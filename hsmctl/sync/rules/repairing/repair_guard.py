@@ -78,7 +78,8 @@ class RepairGuard:
         refused = replace(
             check, problem="too few HSMs work", holds=False, unknown=False, waiver="", waived="", fix=status
         )
-        if not self._new_ids(terms):
+        line_of = self.faulty.situation.roster.line_of
+        if not any({*terms.original}.isdisjoint(line_of(hsm_id)) for hsm_id in self._new_ids(terms)):
             return replace(refused, why="the new HSM has failed, or is gone")
         if len(self.leaving.decision.staying_ids) < 2 and len(self.faulty.situation.failed_hsms) > 1:
             return replace(refused, why="another failed HSM needs its replacement first")
@@ -131,6 +132,7 @@ class RepairGuard:
         return self.faulty.hsm.hsm_id
 
     def _new_ids(self, terms: RepairTerms) -> set[str]:
+        """Return the replacement and AWS's successors of other HSMs: each may come from the faulty HSM's backup."""
         return self.leaving.decision.staying_ids - {*terms.original}
 
     def _lacking_ids(self, terms: RepairTerms) -> set[str]:
