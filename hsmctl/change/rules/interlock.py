@@ -30,7 +30,7 @@ class SafetyCheck(StrEnum):
     COUNTS = "counts"
     """All ACTIVE HSMs hold the same number of token keys."""
     MOST_KEYS = "richest"
-    """A part of `LAST_COPY` that plans up to 0.7.0 have as a check of its own."""
+    """The remaining HSMs hold at least as many token keys. Plans show it, and `LAST_COPY` repeats it."""
     LAST_COPY = "last-copy"
     """No key or user is known to be only on the HSMs to be removed."""
     FAULTY = "faulty"

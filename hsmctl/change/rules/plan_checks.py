@@ -43,7 +43,7 @@ def fold_checks(plan: Plan) -> FoldedChecks:
     passing = [check for check in checks if check.holds and not check.fingerprint]
     partial = [check for check in passing if check.is_partial and not check.limit]
     if any(check.key == SafetyCheck.LAST_COPY for check in checks):
-        partial = [check for check in partial if check.key != SafetyCheck.COUNTS]
+        partial = [check for check in partial if check.key not in (SafetyCheck.COUNTS, SafetyCheck.MOST_KEYS)]
     limits = [check.limit for check in passing if check.limit]
     count_checks = [check for check in checks if check.key == SafetyCheck.COUNTS]
     if limits and count_checks and all(check.holds for check in count_checks):

@@ -24,7 +24,13 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
-from hsmctl.sync.rules.removing.last_copy import LastCopyInputs, RemovalRisks, awaiting_new_counts, no_last_copy
+from hsmctl.sync.rules.removing.last_copy import (
+    LastCopyInputs,
+    RemovalRisks,
+    awaiting_new_counts,
+    count_comparison,
+    no_last_copy,
+)
 from hsmctl.sync.rules.removing.listed_copies import connection_shortfall
 from hsmctl.sync.rules.repairing.repair_guard import RepairGuard, RepairTerms
 
@@ -64,7 +70,7 @@ class RemovalCheck(Service):
             if risks.rests_on_counts and self.context.conveniences.late_counts:
                 check = awaiting_new_counts(check, unchecked_reason)
             if risks.copies or not inputs.is_last:  # else it is added when the plan runs
-                steps[steps.index(step)] = _with_check(step, check)
+                steps[steps.index(step)] = _with_checks(step, *count_comparison(risks, check), check)
         return replace(plan, steps=tuple(steps)).with_waivers({LAST_COPY_WAIVER: last_copy_reason})
 
     def added_to(self, playbook: Playbook) -> Playbook:
@@ -183,8 +189,8 @@ def _inputs(step: Step, plan: Plan, unchecked_reason: str) -> LastCopyInputs:
     return LastCopyInputs(leaving=leaving, is_last=bool(own.last), unchecked_reason=unchecked_reason)
 
 
-def _with_check(step: Step, check: Precondition) -> Step:
-    return replace(step, preconditions=(*step.preconditions, check))
+def _with_checks(step: Step, *checks: Precondition) -> Step:
+    return replace(step, preconditions=(*step.preconditions, *checks))
 
 
 def _add_missing_check(step: Step, plan: Plan) -> Step:
@@ -193,14 +199,16 @@ def _add_missing_check(step: Step, plan: Plan) -> Step:
         return step
     reasons = {precondition.key: precondition.waived for precondition in step.preconditions}
     inputs = _inputs(step, plan, reasons.get(SafetyCheck.COUNTS) or reasons.get(SafetyCheck.MOST_KEYS, ""))
-    return _with_check(step, no_last_copy(plan.target, RemovalRisks(basis=BEFORE_DELETION), inputs))
+    return _with_checks(step, no_last_copy(plan.target, RemovalRisks(basis=BEFORE_DELETION), inputs))
 
 
 def _without_most_keys(step: Step) -> Step:
-    """Let the check for last copies take over the wait for new counts from that check of earlier releases."""
+    """Leave the comparison of counts to the check for last copies, with the wait that earlier releases gave it."""
     checks = {check.key: check for check in step.preconditions}
-    if most_keys := checks.pop(SafetyCheck.MOST_KEYS, None):
+    most_keys = checks.pop(SafetyCheck.MOST_KEYS, None)
+    if most_keys is None:
+        return step
+    if most_keys.marks.awaits_counts is not None:
         reason = most_keys.unchecked_keys_reason
         checks[SafetyCheck.LAST_COPY] = awaiting_new_counts(checks[SafetyCheck.LAST_COPY], reason)
-        return replace(step, preconditions=tuple(checks.values()))
-    return step
+    return replace(step, preconditions=tuple(checks.values()))

@@ -204,6 +204,13 @@ def test_an_operation_of_an_earlier_version_is_checked_when_it_is_resumed(world,
         list(connection.operations.resume(operation_id, playbook_of(connection, "cluster"), confirmed=True))
 
 
+@pytest.mark.parametrize(("counts", "is_shown"), [(None, True), ((9.0,) * 20, False), ((), False)])
+def test_a_plan_says_that_the_others_count_as_many_keys_only_if_they_do(world, stored, counts, is_shown):
+    if counts is not None:
+        world.estate.keys[SICK] = counts
+    assert ("hold at least as many" in planned(world, stored, f"hsm remove {SICK} {WIDE}").out) is is_shown
+
+
 def test_the_count_check_of_an_earlier_release_still_waits_before_the_surplus_is_judged(world, stored, tmp_path):
     has_an_unlisted_key(world)
     connection = world.hsmctl(stored, folder=tmp_path)

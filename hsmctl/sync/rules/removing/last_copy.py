@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from urllib.parse import quote
 
-from hsmctl.base.command import Command, join_text, waive
+from hsmctl.base.command import SAME_CLUSTER, Command, join_text, waive
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import and_more, list_names, pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
@@ -125,6 +125,19 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
     if risks.unlisted_owners:
         limit = f"The keys of {owner_names(risks.unlisted_owners)} are only counted."
     return replace(passed, unknown=True).with_inputs(CheckMarks(limit=f"{limit} {risks.backup}".rstrip()))
+
+
+def count_comparison(risks: RemovalRisks, last_copy: Precondition) -> Iterator[Precondition]:
+    """Yield the line of a plan which says that the counts show no surplus, if the check for last copies found so."""
+    if not risks.failure and not last_copy.marks.shows_loss:
+        yield Precondition(
+            key=SafetyCheck.MOST_KEYS,
+            what="the remaining HSMs hold at least as many token keys",
+            holds=True,
+            unknown=last_copy.marks.awaits_counts is not None,
+            grade=Grade.INFERRED,
+            fix="remove another HSM first: " + Command("hsm list", cluster=SAME_CLUSTER),
+        )
 
 
 def awaiting_new_counts(check: Precondition, unchecked_reason: str) -> Precondition:
