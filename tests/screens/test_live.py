@@ -40,6 +40,7 @@ TABS_BY_TOPIC = {
     "backup": {"backups"},
     "kms": {"kms"},
 }
+IN_PROGRESS = ("hsm-replaced", "hsm-maintenance", "hsm-stuck")
 TABS_BY_CAUSE = {
     Cause.NOT_CONNECTED: {"net", "sync"},
     Cause.LOGIN_REFUSED: {"user", "sync"},
@@ -167,7 +168,7 @@ async def test_the_open_ui_follows_every_fault(fault, trigger, every_tab, tmp_pa
         inject(fault, world, stage.app.session.connection)
         await trigger_check(stage, trigger)
         header = stage.text.splitlines()[0]
-        state = "work in progress" if fault in ("hsm-replaced", "hsm-stuck") else r"(\d+|no) problem"
+        state = "work in progress" if fault in IN_PROGRESS else r"(\d+|no) problem"
         assert re.search(rf"{re.escape(printed[0])} {state}", header), stage.text + printed
         tabs = {"overview"}
         if every_tab and stage.app.sessions.problems:
