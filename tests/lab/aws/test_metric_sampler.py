@@ -32,7 +32,7 @@ class Bench:
         )
 
     def clusters(self):
-        hsms = {hsm_id: SimpleNamespace(hsm_id=hsm_id, state=HsmState.ACTIVE) for hsm_id in self.hsms}
+        hsms = {hsm_id: SimpleNamespace(hsm_id=hsm_id, state=HsmState.ACTIVE, measured_from=0) for hsm_id in self.hsms}
         return [SimpleNamespace(cluster_id="cluster-1", hsms=hsms)]
 
     def run(self, seconds):
