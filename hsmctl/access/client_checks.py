@@ -111,8 +111,8 @@ class ClientChecks(Service):
             findings = with_planned_change(findings, state, cluster, planned)
             if planned.suspends_service(cluster):  # nothing is stored, so that no problem is closed unseen
                 return findings
-        if any(map(_may_follow_from_handover, findings)):
-            handover = self.use(Successors).handover(cluster)
+        if aspects := {finding.what for finding in findings if _may_follow_from_handover(finding)}:
+            handover = self.use(Successors).handover(cluster, has_missed_hsm=ClientAspect.CONNECTION in aspects)
             if handover.left_ids or handover.leaves_one_hsm:  # nothing is stored here either
                 return tuple(_excused_by(handover, finding) for finding in findings)
         if connect_until is not None:

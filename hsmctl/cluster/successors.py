@@ -37,12 +37,14 @@ class Successors(Service):
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         return self.own_roster(cluster).with_notes(memory.observations)
 
-    def handover(self, cluster: Cluster) -> Handover:
-        """Read the cluster again after a host has missed an HSM, and return how far AWS explains that."""
-        try:
-            (present,) = self.plane.clusters([cluster.cluster_id]) or (cluster,)
-        except HsmctlError:
-            return Handover()
+    def handover(self, cluster: Cluster, *, has_missed_hsm: bool = True) -> Handover:
+        """Return how far AWS explains what a check has found. If a host has missed an HSM, read the cluster again."""
+        present = cluster
+        if has_missed_hsm:
+            try:
+                (present,) = self.plane.clusters([cluster.cluster_id]) or (cluster,)
+            except HsmctlError:
+                return Handover()
         now = self.clock.now()
         roster = self.own_roster(cluster).after(present, now)
         gone_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in existing_hsms(present)}
