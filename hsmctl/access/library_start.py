@@ -120,7 +120,7 @@ def _fix(cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> str:
     for finding in findings:
         if finding.component == LIBRARY and finding.what in causes and finding.fix:
             return finding.fix
-    read_log = f"mend what the library's log on {host} names, usually /opt/cloudhsm/run/cloudhsm-pkcs11.log"
+    read_log = f"mend what the library's log on {host} names, usually /opt/cloudhsm/run/cloudhsm-pkcs11.log*"
     if any(finding.what == ClientAspect.CONNECTION and finding.level is not FindingLevel.BAD for finding in findings):
         return f"{read_log}; then run: " + Command("client check", host, cluster=cluster.cluster_id)
     origin: dict[str, OptionValue] = {"--local": True} if host == LOCAL else {"--client": host}
