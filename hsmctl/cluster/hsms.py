@@ -381,10 +381,10 @@ class Hsms(Service):
         try:
             hsm = yield from self._request_hsm(cluster.cluster_id, creation)
         except HsmctlError as error:
-            if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
-                return (yield from self._create(step, results))
             if not creation.address:
                 self.use(HsmZones).check_refusal(error, cluster, creation.zone)
+            if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
+                return (yield from self._create(step, results))
             raise
         return {creation.name: hsm.hsm_id}
 
