@@ -25,6 +25,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING
+from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.removing.decision import RemovalCounts
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
@@ -181,6 +182,14 @@ def test_only_a_lasting_gap_of_its_keys_shows_that_an_hsm_has_missed_a_key(gap, 
 def test_a_key_that_was_never_missing_does_not_accuse_the_hsm_that_is_down(finding):
     (hsm,) = decide(A, replace(ONE_HSM_DOWN, keys=(KEK,)), problems=[problem(finding)]).hsms
     assert not hsm.has_missed_key
+
+
+@pytest.mark.parametrize(("minutes_after_drop", "extra_keys"), [(0, 0), (2.9, 0), (3.1, 1)])
+def test_a_deletion_explains_a_drop_whose_period_began_up_to_three_minutes_before(minutes_after_drop, extra_keys):
+    deletions = MissedDeletions(keys=(NOW + timedelta(minutes=minutes_after_drop),))
+    counts = RemovalCounts(keys={A: minutely(8, 8), B: minutely(8, 7), C: minutely(8, 7)}, deletions=deletions)
+    (hsm,) = decide(A, ONE_HSM_DOWN, counts, failed_ids=[A]).hsms
+    assert hsm.extra_keys == extra_keys
 
 
 def why_incomplete_without(user, reason, *, accepted=False):
