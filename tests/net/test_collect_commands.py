@@ -71,20 +71,23 @@ def test_another_account_is_refused_before_any_network_call(tmp_path: Path) -> N
     world = world_of(scenario("same-vpc"))
     world.aws.error = Denied("wrong account", "it is another one")
     assert isinstance(world.network, SnapshotNetwork)
-    for verb in (["explain"], ["exposure"], ["collect", "-o", str(tmp_path / "net.json")]):
+    out = tmp_path / "out"
+    out.mkdir()
+    for verb in (["explain"], ["exposure"], ["collect", "-o", str(out / "net.json")]):
         assert net(world, tmp_path, *verb, "--client", "eni-app").code == ExitCode.DENIED
     assert world.network.calls == 0
-    assert list(tmp_path.iterdir()) == []
+    assert list(out.iterdir()) == []
 
 
 def test_a_collected_file_is_private_and_gives_the_same_result(tmp_path: Path) -> None:
     world = world_of(scenario("transit-zone"))
-    file = tmp_path / "net.json"
+    file = tmp_path / "out" / "net.json"
+    file.parent.mkdir()
     ran = net(world, tmp_path, "collect", "--client", "eni-c", "--output", str(file))
     assert ran.code == ExitCode.OK
     assert ran.out.startswith(f"✓ {file}: 1 client, 3 HSMs, ")
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
-    assert list(tmp_path.iterdir()) == [file]
+    assert list(file.parent.iterdir()) == [file]
     offline = explained(str(file))
     live = net(world, tmp_path, "explain", "--client", "eni-c", "-o", "json").document["data"]
     assert offline["pairs"] == live["pairs"]
