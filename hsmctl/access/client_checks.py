@@ -31,7 +31,7 @@ from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
-from hsmctl.cluster.successors import Handover, Successors
+from hsmctl.cluster.successors import HsmHandover, Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import (
     LIBRARY,
@@ -520,7 +520,7 @@ def _may_follow_from_handover(finding: ClientFinding) -> bool:
     return finding.level is not FindingLevel.OK and finding.what in aspects
 
 
-def _excused_by(handover: Handover, finding: ClientFinding) -> ClientFinding:
+def _excused_by(handover: HsmHandover, finding: ClientFinding) -> ClientFinding:
     """Leave a host unjudged for the HSM that has left during its check, or for being left with a single one."""
     applies = handover.leaves_one_hsm if finding.what is ClientAspect.AVAILABILITY else bool(handover.left_ids)
     if not (applies and _may_follow_from_handover(finding)):

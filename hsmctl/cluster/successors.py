@@ -15,7 +15,7 @@ from hsmctl.state.rules.roster import Roster
 
 
 @dataclass(frozen=True, slots=True)
-class Handover:
+class HsmHandover:
     """What AWS's replacement of HSMs has kept a check from reaching."""
 
     left_ids: frozenset[str] = frozenset()
@@ -37,20 +37,20 @@ class Successors(Service):
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         return self.own_roster(cluster).with_notes(memory.observations)
 
-    def handover(self, cluster: Cluster, *, has_missed_hsm: bool = True) -> Handover:
+    def handover(self, cluster: Cluster, *, has_missed_hsm: bool = True) -> HsmHandover:
         """Return how far AWS explains what a check has found. If a host has missed an HSM, read the cluster again."""
         present = cluster
         if has_missed_hsm:
             try:
                 (present,) = self.plane.clusters([cluster.cluster_id]) or (cluster,)
             except HsmctlError:
-                return Handover()
+                return HsmHandover()
         now = self.clock.now()
         roster = self.own_roster(cluster).after(present, now)
         gone_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {hsm.hsm_id for hsm in existing_hsms(present)}
         left_ids = frozenset(hsm_id for hsm_id in gone_ids if roster.successor_of(hsm_id, present))
         is_under_way = bool(left_ids or roster.awaited_successors(cluster, now))
-        return Handover(left_ids, is_under_way and len(cluster.active_hsms) - len(left_ids) == 1)
+        return HsmHandover(left_ids, is_under_way and len(cluster.active_hsms) - len(left_ids) == 1)
 
     def find_hsm(self, cluster: Cluster, name: str) -> Hsm:
         """Return the HSM that the operator wants to change; raise Conflict if it is gone, or AWS is replacing it."""

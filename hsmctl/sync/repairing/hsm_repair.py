@@ -179,14 +179,14 @@ class HsmRepairs(Service):
         successor = situation.roster.successor_of(deletion.hsm, situation.cluster, deletion.place)
         if successor is None:
             return None
-        last_inputs = plan.steps[-1].inputs
+        last_step = plan.steps[-1]
         left_over = _left_over(situation, deletion.hsm)
-        if left_over and not (_Ending.of(last_inputs).may_delete_own and _is_purchase(left_over.hsm, situation)):
+        if left_over and not (_Ending.of(last_step.inputs).may_delete_own and _is_purchase(left_over.hsm, situation)):
             options = {"--update-clients": situation.has_client_hosts}
             remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=plan.target, options=options)
             what = f"AWS has replaced {deletion.hsm} with {successor.hsm_id}, so {left_over.hsm.hsm_id} is one too many"
             raise Partial(what, "its deletion was not confirmed", remove)
-        hold_terms = HoldTerms(own_hold=HoldTerms.of(last_inputs).own_hold)
+        hold_terms = HoldTerms(own_hold=HoldTerms.of(last_step.inputs).own_hold)
         return self._plan_ending(situation, deletion.hsm, successor, hold_terms, {})
 
     def added_to(self, playbook: Playbook) -> Playbook:
