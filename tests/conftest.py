@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import shutil
 from contextlib import ExitStack
 from functools import cache
 from itertools import count
@@ -125,3 +126,12 @@ def _collect_garbage():
 def pytest_make_parametrize_id(val, argname):
     """Name binary data by its parameter: generated keys differ between processes, whose test ids must agree."""
     return argname if isinstance(val, bytes) else None
+
+
+@pytest.fixture(autouse=True)
+def _no_rosters_of_other_tests():
+    """Runs without a state folder of their own share one, and their worlds have the same cluster."""
+    yield
+    from support.command_run import SCRATCH
+
+    shutil.rmtree(SCRATCH / "rosters", ignore_errors=True)

@@ -328,7 +328,11 @@ def test_repeated_checks_do_not_add_up_and_a_newer_format_is_refused(office):
     for _ in range(3):
         office.check("ann", MISSING)
     memory = office.history_of("ben").memory(CLUSTER)
-    assert [has_certificates(observation) for observation in memory.observations] == [True, False]
+    assert [has_certificates(observation) for observation in memory.observations] == [
+        True,
+        False,
+        False,
+    ]  # with the roster
     assert unpack_memory(pack_memory(memory)) == memory
     with pytest.raises(Conflict, match="format"):
         unpack_memory(compress_lines([b'{"format": 2}']))

@@ -72,7 +72,8 @@ def test_the_lab_is_looked_at_as_aws_is_once_it_has_a_client_host() -> None:
 def test_keys_that_the_user_does_not_see_are_said_and_may_be_demanded() -> None:
     ran = check(world(2), "--require-scope", "full")
     assert ran.code == ExitCode.PARTIAL
-    assert " ".join(ran.out.split()).endswith("3 higher; it is some minutes old, and may include stored certificates.")
+    assert "3 higher; it is some minutes old, and may include stored certificates." in " ".join(ran.out.split())
+    assert "next: hsmctl key cert list" in ran.out
     assert check(world(2), "-o", "nagios").out.startswith("SYNC OK - No differences found in all 2 keys")
     assert check(world(5), "--require-scope", "full").code == ExitCode.OK
 
