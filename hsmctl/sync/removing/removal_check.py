@@ -132,8 +132,9 @@ class RemovalCheck(Service):
             check, can_improve = self._judge(cluster, inputs, terms, since)
             if not (since and can_improve) or self.clock.now() > deadline:
                 return check
+            judged_at = self.clock.now()
             self.clock.sleep(max(1.0, self.connection.poll_interval))
-            self.use(SafetyChecks).await_counts(cluster, self.clock.now())
+            self.use(SafetyChecks).await_counts(cluster, judged_at)
             cluster = self.account.cluster(cluster.cluster_id)
 
     def _judge(
