@@ -34,8 +34,6 @@ SECTIONS: Mapping[str, Section] = {
     "initialization": Section("first-cluster", "Initialize step by step"),
     "kms-choose": Section("kms", "KMS or CloudHSM"),
     "runbook": Section("troubleshooting", "Runbook"),
-    "team": Section("changes", "Teams"),
-    "terraform": Section("changes", "Terraform, CloudFormation and CDK"),
     "tokens": Section("keys", "Tokens"),
     "tour": Section("lab", "Tour"),
     "unattended": Section("security", "Passwords and unattended use"),

@@ -72,8 +72,8 @@ def test_no_word_of_a_page_is_cut_or_lost(columns: int) -> None:
 
 
 def test_a_link_to_a_named_section_is_shown_as_the_command_for_that_section() -> None:
-    shown = render_markdown("[Teams](changes.md#teams), [journal](changes.md#the-journal)", 100)
-    assert shown == "Teams (hsmctl help team), journal (hsmctl help changes)\n"
+    shown = render_markdown("[Tour](lab.md#tour), [journal](changes.md#the-journal)", 100)
+    assert shown == "Tour (hsmctl help tour), journal (hsmctl help changes)\n"
 
 
 def test_a_page_is_rendered_only_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -124,7 +124,7 @@ def test_abandon_a_change(reader):
     reader.follow()
 
 
-@compares_output("changes", "Set up", "Verify the shared journal")
+@compares_output("team", "Set up", "Verify the shared journal")
 def test_share_the_state(tmp_path):
     reader = Reader(TeamWorld(), tmp_path)
     reader.follow(until="journal verify")

@@ -27,11 +27,12 @@ from hsmctl.cli.view import Page, View
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
-    "Get started": ("connect", "installation", "upgrading", "lab", "first-cluster", "ui"),
+    "Get started": ("connect", "installation", "lab", "first-cluster", "ui"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
     "Administration": ("changes", "client-hosts", "users", "hardening", "recovery", "posture", "security"),
+    "Working with others": ("team", "terraform"),
     "Applications": ("integrations", "kms"),
-    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures"),
+    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
     "Development": DEVELOPER_PAGES,
 }
 """The order in which pages are listed."""
