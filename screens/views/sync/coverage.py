@@ -1,4 +1,4 @@
-"""The Sync tab's rows and panes for a real cluster: what a check compared, and AWS's counts for each HSM.
+"""The Sync tab's rows for a real cluster: what a check compared, and the evidence for it.
 
 To its clients a cluster is one token, so no cell can name the HSM that lacks a key. The evidence in a `CoverageReport`
 is indirect: the *coverage* that `cloudhsm-cli` reports for each key and user ("full" if it is on every HSM),
@@ -8,26 +8,14 @@ CloudWatch's counts for each HSM, and audit logs. `SyncScreen` shows the results
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import timedelta
-from itertools import groupby
 from typing import NamedTuple
-
-from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, user_names
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.screens.state.facts.fleet_state import KnownProblems
-from hsmctl.screens.state.facts.mark_rank import is_problem, rank
-from hsmctl.screens.state.verdicts.signs import (
-    NO_FINDING,
-    hsm_subject,
-    sign_of,
-)
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.plot import values_by_column
+from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     USER_METRIC,
@@ -37,7 +25,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     EvidenceKind,
     SyncFinding,
 )
-from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, HsmCounts
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 
 _METRICS = {KEY_METRIC: "Key counts", USER_METRIC: "User counts"}
 _RESULT_BY_CAUSE = {
@@ -211,91 +199,3 @@ def log_lines(entries: Sequence[tuple[str, AuditEntry]], height: int) -> list[Sp
     if lines:
         return [(), heading("The key in the audit logs", "UTC, last 24 h"), *lines]
     return []
-
-
-def hsm_lines(
-    report: CoverageReport, hsms: Sequence[HsmCounts], known_problems: KnownProblems, room: Size
-) -> Iterator[Spans]:
-    """Yield a heading and a line for each HSM: its symbol, zone, CloudWatch's counts and a plot of the last hour.
-
-    Args:
-        known_problems: The problems of the cluster's status. An HSM's symbol is that of its worst problem, or that of
-            its counts if this is worse.
-    """
-    most_keys = max((hsm.keys or 0 for hsm in hsms), default=0)
-    most_users = max((hsm.users or 0 for hsm in hsms), default=0)
-    marked_hsms = [
-        (sign_of(hsm_subject(hsm.hsm_id), known_problems, _counts_mark(hsm, most_keys, most_users)), hsm)
-        for hsm in sorted(hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
-    ]
-    hidden_hsms: list[tuple[Mark, HsmCounts]] = []
-    if len(marked_hsms) >= room.height:
-        marked_hsms.sort(key=lambda pair: rank(pair[0]))
-        visible_count = max(0, room.height - 2)
-        hidden_hsms = marked_hsms[visible_count:]
-        marked_hsms = marked_hsms[:visible_count]
-    width = max((len(hsm.hsm_id) for hsm in hsms), default=0)
-    plot_width = min(60, room.width - width - 24)
-    plot_heading = "Gap in keys, last hour" if plot_width >= 22 else "Gap, 1 h"
-    yield ((f" {'HSM':<{width + 2}}  AZ    Keys  Users  {plot_heading}", TextRole.MUTED),)
-    for mark, hsm in marked_hsms:
-        if is_problem(mark):
-            name_role = role(mark)
-        else:
-            name_role = TextRole.PLAIN
-        if hsm.keys == most_keys:
-            keys_role = TextRole.PLAIN
-        else:
-            keys_role = role(mark)
-        if hsm.users == most_users:
-            users_role = TextRole.PLAIN
-        else:
-            users_role = role(mark)
-        yield (
-            *(SPACE, sign(mark), (f" {hsm.hsm_id:<{width}}", name_role), (f"  {hsm.zone[-2:]:<2}", TextRole.MUTED)),
-            (f"{_count_text(hsm.keys):>8}", keys_role),
-            (f"{_count_text(hsm.users):>7}  ", users_role),
-            *_gap_plot(report, hsm, plot_width),
-        )
-    if hidden_hsms:
-        mark = hidden_hsms[0][0]
-        key_count = ""
-        if mark is Mark.REPORTED:
-            key_count = f" with {pluralize(most_keys, 'key')} each"
-        yield SPACE, sign(mark), (f" {pluralize(len(hidden_hsms), 'more HSM')}{key_count}", TextRole.MUTED)
-
-
-def _counts_mark(hsm: HsmCounts, keys: int, users: int) -> Mark:
-    """Return an HSM's status symbol. `keys` and `users` are the highest counts among all HSMs.
-
-    An HSM that a finding names (`suspected`) has failed, and one without a key count is unknown. A count below the
-    highest is only a warning.
-    """
-    if hsm.suspected:
-        return Mark.BAD
-    if hsm.keys is None:
-        return Mark.UNREADABLE
-    if hsm.keys == keys and hsm.users in (None, users):
-        return NO_FINDING
-    return Mark.ATTENTION
-
-
-def _count_text(count: int | None) -> str:
-    if count is None:
-        return "?"
-    return f"{count:,}"
-
-
-def _gap_plot(report: CoverageReport, hsm: HsmCounts, width: int) -> Iterator[Span]:
-    """Plot the minutes in which the HSM had fewer keys than the fullest one; those without a value are dots."""
-    if (now := report.evidence.at) and width > 0:
-        bars = values_by_column(hsm.gaps, now - timedelta(hours=1), now, width)
-        signs = {None: ("·", TextRole.LINE), False: ("▁", TextRole.GOOD), True: ("▆", TextRole.BAD)}
-        for gap, run in groupby(_has_gap(value) for value in bars):
-            yield signs[gap][0] * len(list(run)), signs[gap][1]
-
-
-def _has_gap(value: float | None) -> bool | None:
-    if value is None:
-        return None
-    return value > 0

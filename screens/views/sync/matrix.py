@@ -10,6 +10,7 @@ maps the check's order to that one.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from functools import lru_cache
 from itertools import groupby
@@ -29,8 +30,11 @@ from hsmctl.screens.state.verdicts.signs import (
     sign_of,
 )
 from hsmctl.screens.state.words.short_names import zone_names
+from hsmctl.screens.views.sync.per_hsm import MOST_IN_ONE_LIST
+from hsmctl.screens.views.sync.zone_grid import column_count, grid_lines
 from hsmctl.screens.widgets.check_verdict import key_count, replica_tiles
 from hsmctl.screens.widgets.column import TableColumn
+from hsmctl.screens.widgets.detail import heading
 from hsmctl.screens.widgets.glyph import Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tiles import tile_lines
 from hsmctl.state.rules.past_check import Cell
@@ -89,6 +93,37 @@ def replica_lines(check: SyncCheck, known_problems: KnownProblems, room: Size) -
                 (f"  {reasons.get(replica.name, '')}", TextRole.PLAIN),
             )
         )
+    return lines
+
+
+def replica_grid(check: SyncCheck, known_problems: KnownProblems, room: Size) -> list[Spans]:
+    """Return many replicas by zone with their numbers in the matrix, and then their problems as far as they fit.
+
+    The result is empty for few replicas, or if they do not fit.
+    """
+    if len(check.replicas) <= MOST_IN_ONE_LIST:
+        return []
+    tiles = replica_tiles(check, known_problems)
+    name_width = max(len(tile.name) for tile in tiles)
+    note_width = max(len(tile.note) for tile in tiles) + 2
+    least_width = len(" 01 x ") + name_width + 1
+    count = column_count(list(Counter(tile.group for tile in tiles).values()), least_width, room)
+    if not count:
+        return []
+    width = min(room.width // count, least_width + note_width + 4)
+    lines_by_zone: dict[str, list[Spans]] = {}
+    problems: list[Spans] = []
+    for number, tile in enumerate(tiles, 1):
+        name_role = role(tile.mark) if is_problem(tile.mark) else TextRole.PLAIN
+        name = (f" {number:02} ", TextRole.MUTED), sign(tile.mark), (f" {tile.name:<{name_width}}", name_role)
+        note = tile.note.rjust(note_width) if least_width + note_width <= width else ""
+        lines_by_zone.setdefault(tile.group, []).append((*name, (note, TextRole.MUTED)))
+        if tile.why:
+            problems.append((*name, (f"  {tile.why}", TextRole.PLAIN)))
+    zones = zone_names(lines_by_zone)
+    lines = grid_lines(lines_by_zone, lambda zone: heading(f"AZ {zones[zone]}"), width, room.height)
+    if problems and len(lines) + len(problems) < room.height:
+        lines += [(), *problems]
     return lines
 
 

@@ -56,6 +56,7 @@ from hsmctl.screens.views.sync import coverage as sync_coverage
 from hsmctl.screens.views.sync import evidence as sync_evidence
 from hsmctl.screens.views.sync import matrix as sync_matrix
 from hsmctl.screens.views.sync.coverage import Compared
+from hsmctl.screens.views.sync.per_hsm import MOST_IN_ONE_LIST, PerHsm
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import check_scope, check_verdict
 from hsmctl.screens.widgets.column import wrap_spans
@@ -110,6 +111,8 @@ _CHECK_AGAIN = NextStep(
     Command("sync check", cluster=SAME_CLUSTER),
     due=True,
 )
+_LIST_WIDTH = 44
+"""The width of the list beside many HSMs."""
 _KEEP_COPIES_CAUTION = "Do not delete any copy of the key, and do not recreate it."
 
 
@@ -136,6 +139,10 @@ class SyncScreen(ClusterOrTokenScreen):
         self._rows_made_from: tuple[object, ...] = ()
         """What the rows were made from."""
         self._counts: Sequence[HsmCounts] = ()
+        self._list_height = 0
+        """The lines that the table needs, with its heading."""
+        self._height_in_repair = 0
+        """The lines above a repair. They include one for the HSM that will join, so that the steps stay in place."""
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
         self._hsms = Detail()
         self._steps = TintedDetail(classes=HISTORY)
@@ -258,7 +265,6 @@ class SyncScreen(ClusterOrTokenScreen):
         if counted_at:
             note = f"CloudWatch, {counted_at:%H:%M} UTC"
         self._hsms_panel.note(note)
-        self._hsms.draw(self._hsm_lines)
         self._past.draw(partial(sync_evidence.past_lines, check.past))
         self.detail.update()
         self._show_next_steps()
@@ -415,6 +421,7 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def on_resize(self) -> None:
         """Fit the list to the new size."""
+        self._height_in_repair = 0
         self._rebuild_table()
 
     def _stored_findings(self) -> tuple[SyncFinding, ...]:
@@ -450,21 +457,38 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.has_class("-repair", "-short"):
                 columns = tuple(column._replace(heading=column.heading[-1:]) for column in columns)
             self.rows.show(sync_matrix.matrix_rows(check, unfolded=unfolded), columns)
-            lines = self.rows.counts[1] + max(len(column.heading) for column in columns)
+            self._list_height = self.rows.counts[1] + max(len(column.heading) for column in columns)
         else:
             if check.coverage:
                 rows = tuple(sync_coverage.compared_rows(check.coverage, unfolded=unfolded))
             else:
                 rows = tuple(map(sync_coverage.finding_row, self._stored_findings()))
             self.rows.show(rows, sync_coverage.COLUMNS)
-            lines = 1 + self.rows.counts[1]
-            if not self.has_class("-narrow"):  # the counts of the HSMs are beside the list
-                lines = max(lines, 1 + len(self._counts))
-        if unfolded or size.height >= 50:
-            max_height = size.height // 2 - 2
+            self._list_height = 1 + self.rows.counts[1]
+        self._fit_top()
+
+    def _fit_top(self) -> None:
+        """Size the list and the HSMs beside it. The HSMs may take half of the screen, and so may unfolded keys."""
+        size = self.app.size
+        half_height = size.height // 2 - 4
+        list_limit = size.height // 4 - 1
+        if self._unfolded or self._searching or size.height >= 50:
+            list_limit = half_height
+        hsms_width = size.width * 11 // 20
+        if len(self._counts) > MOST_IN_ONE_LIST:
+            hsms_width = size.width - _LIST_WIDTH
+        self._hsms_panel.styles.width = hsms_width
+        hsms_height = 0
+        if not (self.has_class("-narrow") or self.check.replicas):
+            hsms_height = len(self._hsm_lines(Size(hsms_width - 3, half_height)))
+        if self.has_class("-repair"):
+            if hsms_height > self._height_in_repair or not self._height_in_repair:
+                self._height_in_repair = max(6, hsms_height + 1)
+            height = self._height_in_repair
         else:
-            max_height = size.height // 4 + 1
-        self._top.styles.height = min(max(lines, 2) + 2, max_height)
+            self._height_in_repair = 0
+            height = max(2, hsms_height, min(self._list_height, list_limit))
+        self._top.styles.height = height + 2
 
     def _verdict(self, room: Size) -> list[Spans]:
         """Return the lines of the banner: a symbol, a word and a sentence, followed by notes."""
@@ -601,6 +625,8 @@ class SyncScreen(ClusterOrTokenScreen):
         self.set_class(not (repair or finished), "-quiet")
         wants_keys = self._unfolded or self._searching or (self.check.replicas and not self.check.through_host)
         self.set_class(bool(finished or (repair and repair.title)) and not wants_keys, "-repair")
+        self._fit_top()
+        self._hsms.draw(self._hsm_lines)
         self._steps_panel.note(repair.progress if repair else "")
         if repair:
             self._steps_panel.entitle(repair.title or "Next steps")
@@ -638,9 +664,11 @@ class SyncScreen(ClusterOrTokenScreen):
         return self.check.coverage
 
     def _hsm_lines(self, room: Size) -> Sequence[Spans]:
-        if report := self._count_report():
-            return list(sync_coverage.hsm_lines(report, self._counts, self.known_problems, room))
-        return ()
+        report = self._count_report()
+        if report is None:
+            return ()
+        findings = self.check.coverage.findings if self.check.coverage else self._stored_findings()
+        return PerHsm(self._counts, findings, self._finding(), self.known_problems, report.evidence.at).lines(room)
 
     def _detail(self, room: Size) -> Sequence[Spans]:
         """Return the lines of the evidence pane for the selected row."""
@@ -659,10 +687,15 @@ class SyncScreen(ClusterOrTokenScreen):
                 lines = list(wrap_spans((SPACE, (how, TextRole.PLAIN)), room.width))
         else:
             return ()
-        if row is None or isinstance(row, AgreeingKeys) or room.height - len(lines) > len(check.replicas) + 1:
-            if lines:
-                lines.append(())
-            lines += sync_matrix.replica_lines(check, self.known_problems, Size(room.width, room.height - len(lines)))
+        if lines:
+            lines.append(())
+        rest = Size(room.width, room.height - len(lines))
+        if grid := sync_matrix.replica_grid(check, self.known_problems, rest):
+            lines += grid
+        elif not isinstance(row, ComparedKey) or rest.height > len(check.replicas):
+            lines += sync_matrix.replica_lines(check, self.known_problems, rest)
+        else:
+            lines.pop()
         return with_legend(lines, room.width, room.height)
 
     def _coverage_lines(self, row: Compared, room: Size) -> list[Spans]:
