@@ -70,9 +70,9 @@ async def test_a_backup_that_failed_its_restore_test_is_marked() -> None:
         await stage.sees("× Restore test failed", "1 key is missing")
 
 
-async def test_an_hsm_that_a_client_cannot_reach_says_so_beside_its_sign() -> None:
+async def test_an_hsm_that_a_client_cannot_reach_keeps_its_tick() -> None:
     world = healthy()
     FAULTS["net-zone-detached"](world)
     async with opened(world, world.context, (200, 40)) as stage:
         await stage.press("2")
-        await stage.sees_line(f"× {HSMS[2]}", "blocked: app1")
+        await stage.sees("Network ×", f"✓ {HSMS[2]}")

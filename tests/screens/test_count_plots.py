@@ -80,7 +80,7 @@ def test_sessions_that_were_read_only_for_the_plot_raise_no_alarm():
 
 @pytest.mark.parametrize(
     ("count", "size", "plots"),
-    [(3, (80, 24), 0), (3, (120, 40), 3), (9, (120, 40), 9), (32, (120, 40), 0), (32, (200, 55), 32)],
+    [(3, (80, 24), 0), (3, (120, 40), 3), (9, (120, 44), 9), (32, (120, 40), 0), (32, (200, 55), 32)],
 )
 async def test_every_hsm_has_a_plot_where_there_is_room(count, size, plots):
     world = World()

@@ -157,7 +157,7 @@ async def started(world):
     return session
 
 
-@pytest.mark.parametrize(("minutes", "says"), [(3, "1 problem: counts differ"), (30, "1 problem: keys")])
+@pytest.mark.parametrize(("minutes", "says"), [(3, "Counts differ"), (30, "Key counts differ")])
 async def test_a_young_gap_is_a_problem_even_on_a_new_hsm(minutes, says):
     world = World()
     world.trail.events.append(

@@ -98,7 +98,7 @@ async def test_one_sick_hsm_of_32_is_named_and_any_can_be_selected_at_every_size
     async with started(thirty_two(), size) as stage:
         await stage.sees("× CRITICAL", "Problems (1)", "Capacity", "Recent events", "Unhealthy")
         assert stage.text.count(sick) >= 2, "in its zone, and as a problem"
-        await click(stage, sick)
+        await click(stage, f"× {sick}")
         await stage.sees("X Replace")
         assert stage.app.screen.problem.hsms == (sick,)
         await stage.press("left")
@@ -165,11 +165,11 @@ async def test_the_cursor_stays_on_its_problem_until_that_is_solved(tmp_path):
         assert not stage.app.session.fleet.holds
 
 
-async def test_tiles_show_their_problems_and_keep_the_selection_when_another_arrives(tmp_path):
+async def test_tiles_explain_their_paths_and_keep_the_selection_when_another_problem_arrives(tmp_path):
     world = healthy()
     FAULTS["net-zone-detached"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
-        await stage.sees("Blocked: app1", "1/3 blocked")
+        await stage.sees("× app1", "1/3 blocked", "✓ hsm-cc")
         screen = stage.app.screen
         await stage.press("up", "left", "left")
         FAULTS["key-missing"](world)
@@ -233,10 +233,10 @@ async def test_a_blocked_path_names_client_and_hsm_everywhere(tmp_path):
     world = healthy()
     FAULTS["net-acl"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
-        await stage.sees_line("× BLOCKED", "1 problem: network blocked")
+        await stage.sees_line("× BLOCKED", "app1: blocked by a network ACL")
         await stage.sees("app1 cannot reach ")
         await stage.enter(f"hsm {HSMS[1]}")
-        await stage.sees_line("× BLOCKED", "app1 cannot reach this HSM")
+        await stage.sees_line("▲ BLOCKED", "app1 cannot reach this HSM")
 
 
 async def test_slow_aws_is_a_problem_from_the_second_slow_answer_until_a_fast_one():
@@ -269,3 +269,26 @@ async def test_a_count_of_keys_that_differs_from_a_listing_says_why(listed_by, c
         await stage.settle()
         await stage.sees_line("Keys", f"{counted} of 16,666")
         assert ("Keys of all users, delayed" in stage.text) == (counted != 1)
+
+
+@pytest.mark.parametrize("count", [3, 32])
+async def test_a_problem_leaves_the_layout_of_the_cards_as_it_is(count):
+    world = thirty_two() if count == 32 else World()
+    world.estate.sick = set()
+
+    async def layouts():
+        found = []
+        for size in ((80, 24), (120, 40), (200, 55)):
+            await stage.pilot.resize_terminal(*size)
+            await stage.settle()
+            cards = stage.app.screen.query_one("#zones")
+            found.append((cards.size, cards.has_plots, len(cards.query("HsmTile"))))
+        return found
+
+    async with started(world) as stage:
+        await stage.sees("HEALTHY")
+        calm = await layouts()
+        world.estate.sick = {world.plane.held[CLUSTER].hsms[1].hsm_id}
+        await stage.press("r")
+        await stage.sees("Problems (1)")
+        assert await layouts() == calm

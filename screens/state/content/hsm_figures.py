@@ -6,7 +6,6 @@ from the last sync check, whichever is newer; the sessions come from the status.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -18,7 +17,7 @@ from hsmctl.base.text_format import pluralize
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.mark_rank import rank
-from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_of, problems_of_hsm
+from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks, problems_of_hsm
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.token.rules.hsm_limits import limits
@@ -86,7 +85,6 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
     free_user_slots = counts.get(USER_METRIC, {})
     sessions = _present_sessions(last_hour(cluster, fleet))
     marks = hsm_marks(cluster, fleet)
-    problems = problems_of(cluster, fleet)
 
     def figures(hsm: Hsm) -> HsmFigures:
         hsm_id = hsm.hsm_id
@@ -97,11 +95,8 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
             keys_behind = 0
         state = hsm.state.replace("_in_progress", "…").replace("_", " ")
         mark = marks[hsm_id]
-        blocked_paths = [problem for problem in problems if hsm_id in problem.path.cut_off_hsms]
         if hsm.state is HsmState.ACTIVE and own_problems:
             state = _problem_state(own_problems[0], keys_behind)
-        elif hsm.state is HsmState.ACTIVE and blocked_paths:
-            state = _blocked_state(blocked_paths)
         elif hsm.state is HsmState.ACTIVE and mark in (Mark.UNREADABLE, Mark.UNPROVEN):
             state = "unknown"
         users = None
@@ -116,14 +111,9 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
 
 
 def _problem_state(problem: Problem, keys_behind: int) -> str:
+    """A missing key gets no number, because CloudWatch counts a pair as two keys and the banner as one."""
+    if problem.topic is StatusTopic.KEYS and problem.cause is Cause.MISSING:
+        return "fewer keys" if keys_behind else "key missing"
     if problem.topic is StatusTopic.KEYS and keys_behind:
         return f"{pluralize(keys_behind, 'key')} behind"
-    if problem.topic is StatusTopic.KEYS and problem.cause is Cause.MISSING:
-        return "key missing"
     return problem.brief
-
-
-def _blocked_state(paths: Sequence[Problem]) -> str:
-    if len(paths) == 1:
-        return f"blocked: {paths[0].client}"
-    return f"{len(paths)} clients blocked"

@@ -123,7 +123,7 @@ def hsm_marks(cluster: Cluster, fleet: FleetState) -> dict[str, Mark]:
 
 
 def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
-    """Return the worst symbol among an HSM's state, its keys, and the clients that cannot reach it.
+    """Return the worst symbol among an HSM's state, its keys, and the connection tests.
 
     An HSM that is not ACTIVE simply has the symbol of its state. As for a cluster, an HSM does not pass before the
     cluster's status has been read.
@@ -132,16 +132,21 @@ def _observed_hsm_mark(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> Mark:
         return hsm.state.mark
     marks = [replica_mark(hsm.hsm_id, fleet.check(cluster))]
     for problem in problems_of(cluster, fleet):
-        cut_off_ids = problem.path.cut_off_hsms
-        # A client that reaches no HSM says nothing against this one.
-        if hsm.hsm_id in cut_off_ids and len(cut_off_ids) < len(cluster.hsms):
-            marks.append(problem.mark)
+        if _is_doubted_by_test(hsm, cluster, problem):
+            marks.append(Mark.UNREADABLE)
         is_unlocated = problem.cause in (Cause.MISSING, Cause.CHANGING) and problem.sync_finding and not problem.hsms
         if is_unlocated and _has_fewer_keys(hsm, cluster, fleet):
             marks.append(max(problem.mark, Mark.ATTENTION, key=rank))
     if cluster.cluster_id not in fleet.statuses:
         marks.append(waiting_mark(fleet))
     return min(marks, key=rank)
+
+
+def _is_doubted_by_test(hsm: Hsm, cluster: Cluster, problem: Problem) -> bool:
+    """Return whether a failed test may be this HSM's fault. If several HSMs all failed it, it is the client's."""
+    if problem.cause is not Cause.PROBE_FAILED or hsm.hsm_id not in problem.hsms:
+        return False
+    return len(problem.hsms) == 1 or len(problem.hsms) < len(cluster.active_hsms)
 
 
 def _has_fewer_keys(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> bool:
@@ -172,7 +177,7 @@ def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
     """Return everything that is wrong with an HSM in a few words; empty if nothing is known.
 
     The parts are its state unless it is active, how its keys differ in the UI's comparison, and problems with its
-    health, metrics or connection tests. Without a comparison, the first problem that any sync check has found is added.
+    health or metrics. Without a comparison, the first problem that any sync check has found is added.
     """
     parts = [
         f"{state_word(hsm.state)} {hsm.message}".strip()
@@ -183,7 +188,7 @@ def hsm_problem(cluster: Cluster, name: str, fleet: FleetState) -> str:
     if comparison and name in comparison.reasons:
         parts.append(comparison.reasons[name])
     problems = problems_of_hsm(cluster, name, fleet)
-    causes = (Cause.UNHEALTHY, Cause.NO_METRIC, Cause.PROBE_FAILED)
+    causes = (Cause.UNHEALTHY, Cause.NO_METRIC)
     parts += [problem.brief for problem in problems if problem.cause in causes]
     if comparison is None:
         parts += [problem.says for problem in problems if problem.sync_finding][:1]

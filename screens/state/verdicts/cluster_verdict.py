@@ -26,6 +26,7 @@ from hsmctl.screens.state.verdicts.cluster_problems import (
     hsm_marks,
     waiting_mark,
 )
+from hsmctl.screens.state.verdicts.problem_names import problem_name
 from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
@@ -34,8 +35,8 @@ from hsmctl.screens.state.verdicts.signs import (
     deciding_problem,
     sign_of,
 )
-from hsmctl.screens.state.words.capitals import capital, sentence
-from hsmctl.screens.state.words.problem_count import needing_attention, problem_count
+from hsmctl.screens.state.words.capitals import sentence
+from hsmctl.screens.state.words.problem_count import needing_attention
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.status.rules.certificate_findings import unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
@@ -44,9 +45,7 @@ from hsmctl.status.rules.starting import will_activate
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty
 
 _CRITICAL_WORD_BY_SCREEN = {"sync": "not in sync", "net": "blocked"}
-_TOPIC_BY_SCREEN = {"sync": "keys", "user": "users", "net": "network", "hsm": "HSM", "backups": "backups", "kms": "KMS"}
 _WORD_BY_SEVERITY = {StatusSeverity.UNKNOWN: "unknown", StatusSeverity.PENDING: "changing"}
-_PHRASE_BY_CAUSE = {Cause.PROBE_FAILED: "connection test failed", Cause.CLIENT_SETUP: "client configuration"}
 _AREAS = (
     ("Users", "user", StatusTopic.USERS),
     ("Network", "net", StatusTopic.REACH),
@@ -140,13 +139,18 @@ def problem_word(worst: Problem) -> str:
 
 
 def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
-    """Return the banner's sentence, which counts the problems; the list below it has the details."""
+    """Return the banner's sentence, which names the worst problem; the list below it has the others."""
     problems = needing_attention(problems) or problems
-    if all(problem.sync_finding and problem.cause is Cause.MISSING for problem in problems):
+    if all(map(_is_missing_key, problems)):
         verb = "is" if len(problems) == 1 else "are"
         return f"{pluralize(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
-    names = list(dict.fromkeys(map(_problem_phrase, problems)))
-    return f"{capital(problem_count(problems))}: {', '.join(names[:4])}"
+    worst, *others = problems
+    name = _summary(cluster, [worst]) if _is_missing_key(worst) else problem_name(worst)
+    return f"{name} (and {len(others):,} more)" if others else name
+
+
+def _is_missing_key(problem: Problem) -> bool:
+    return problem.sync_finding is not None and problem.cause is Cause.MISSING
 
 
 def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
@@ -158,31 +162,6 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
     if all(problem.sync_finding and problem.sync_finding.certainty is Certainty.CERTAIN for problem in problems):
         return f"missing on {where}"
     return f"missing, probably on {where}"
-
-
-def _problem_phrase(problem: Problem) -> str:
-    """Say in a few words what is wrong and where. `problem.brief` alone often lacks the where."""
-    if problem.remedy.repair and problem.remedy.repair.awaits_last_check:
-        return problem.brief
-    if problem.cause is Cause.NOT_CONNECTED and problem.topic is StatusTopic.REACH:
-        return "client not connected"
-    if problem.cause is Cause.NO_METRIC and problem.may_last:
-        return "counts differ"
-    if problem.cause in _PHRASE_BY_CAUSE:
-        return _PHRASE_BY_CAUSE[problem.cause]
-    if problem.topic is StatusTopic.CERTIFICATE and problem.cause is Cause.EXPIRY:
-        return "certificate expired" if problem.severity is StatusSeverity.CRITICAL else "certificate expiring"
-    screen = screen_of(problem)
-    topic_word = _TOPIC_BY_SCREEN.get(screen, "")
-    is_critical = problem.severity is StatusSeverity.CRITICAL
-    if problem.severity is StatusSeverity.UNKNOWN:
-        return f"{topic_word or 'cluster'} not fully checked"
-    if screen == "backups" or (problem.sync_finding and not is_critical):
-        return topic_word
-    is_degraded_hsm = screen == "hsm" and problem.cause is Cause.STATE and is_critical
-    if screen in ("sync", "user") or is_degraded_hsm or topic_word in problem.brief:
-        return problem.brief  # it names its subject
-    return f"{topic_word} {problem.brief}".strip()
 
 
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:

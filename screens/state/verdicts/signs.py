@@ -17,7 +17,7 @@ from hsmctl.base.marks import Mark, Tone
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.verdicts.problem_screens import is_subject_of, screen_of
-from hsmctl.status.rules.problem import Problem, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 
 Subject = Callable[[Problem], bool]
 """A predicate that tells whether a problem is about the thing that gets a sign."""
@@ -71,11 +71,15 @@ def topic_subject(topic: StatusTopic) -> Subject:
 
 
 def hsm_subject(hsm_id: str) -> Subject:
-    """Select the problems of an HSM, including one whose repair is going to replace that HSM."""
+    """Select the HSM's own problems, including one whose repair is going to replace it.
+
+    A failed connection test names its HSMs too, but is a problem of the client.
+    """
 
     def is_about_hsm(problem: Problem) -> bool:
         repair = problem.remedy.repair
-        return problem.concerns(hsm_id) or bool(repair and hsm_id in repair.faulty_ids)
+        is_own = problem.concerns(hsm_id) and problem.cause is not Cause.PROBE_FAILED
+        return is_own or bool(repair and hsm_id in repair.faulty_ids)
 
     return is_about_hsm
 

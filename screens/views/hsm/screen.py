@@ -325,7 +325,7 @@ class HsmScreen(ClusterBaseScreen):
             verdict = problems[0].mark, problem_word(problems[0]), f"{capital(problem_count(problems))} on this HSM"
         elif blocked_paths:
             clients = ", ".join(path.client for path in blocked_paths)
-            verdict = blocked_paths[0].mark, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."
+            verdict = Mark.ATTENTION, "blocked", f"{clients} cannot reach this HSM. Press 5 to see why."
         elif self.fleet.unread_because:
             verdict = cluster_verdict(cluster, self.fleet)
         elif mark.tone is Tone.GOOD:

@@ -8,7 +8,7 @@ from itertools import takewhile
 from hsmctl.aws.metrics import Samples
 from hsmctl.cluster.rules.count_gaps import FRESH, counts_by_minute
 from hsmctl.screens.widgets.glyph import Spans, TextRole
-from hsmctl.screens.widgets.plot import MIN_SAMPLES, STEPS_PER_LINE, Bar, bar_lines
+from hsmctl.screens.widgets.plot import STEPS_PER_LINE, Bar, bar_lines
 
 _MINUTES = 60
 _LATE_MINUTES = FRESH // timedelta(minutes=1)
@@ -41,11 +41,6 @@ class CountPlots:
                 self._highest[index] = max(values[newest], self._highest[index])
         self.low = min((min(values.values()) for values in self._counts.values() if values), default=0)
         self.high = max(self._highest.values(), default=0)
-
-    @property
-    def has_history(self) -> bool:
-        """Whether enough minutes have a value for a plot."""
-        return len(self._highest) >= MIN_SAMPLES
 
     def load_lines(self, hsm_id: str, width: int, height: int) -> list[Spans]:
         """Draw from zero, so that twice the load is twice as high. A column has the peak of its minutes."""

@@ -46,7 +46,6 @@ from hsmctl.screens.state.content.hsm_figures import figures_by_zone, last_hour
 from hsmctl.screens.state.facts.mark_rank import is_problem
 from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED
 from hsmctl.screens.state.session.context_session import ContextSession
-from hsmctl.screens.state.verdicts.cluster_problems import causes_of
 from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.views.hsm.details import hsm_description
 from hsmctl.screens.views.overview.panels import (
@@ -368,15 +367,13 @@ class OverviewScreen(ClusterBaseScreen):
         self._repair.draw(partial(finished_repair_lines, repair))
 
     def _show_zones(self) -> None:
-        """Draw the zone cards in the height that the other panels leave, and all sessions if the cards plot none."""
+        """Draw the zone cards, and all sessions if the cards plot none.
+
+        The room of the cards depends on the terminal alone: a problem takes its lines from the recent events.
+        """
         size = self.app.size
         tall = size.height >= 36
-        other_panels_height = 22 if tall else 14
-        if problems := causes_of(self.cluster, self.fleet):
-            most_problems = 6 if tall else 2
-            other_panels_height += min(len(problems), most_problems) + 4
-        elif self.finished_repair:
-            other_panels_height += 8 if tall else 4
+        other_panels_height = 27 if tall else 19
         room = Size(size.width, max(4, size.height - other_panels_height))
         self._zones.show(figures_by_zone(self.cluster, self.fleet), last_hour(self.cluster, self.fleet), room)
         shows_total = tall and not (self._zones.has_plots or self._problems_panel.display or self._repair_panel.display)

@@ -1,12 +1,13 @@
 """The Overview tab's row of cards, one for each Availability Zone, in which an HSM can be selected.
 
-Depending on the room, a card shows each HSM as a *tile* (a widget of three lines or more), as one line, or only as a
-status symbol, called a *sign*. High tiles and wide lines also plot the keys and sessions of the last hour.
+A card shows each HSM as a *tile* (a widget of three lines or more), as one or two lines, or only as a status symbol,
+called a *sign*. High tiles and wide lines also plot the keys and sessions of the last hour. The room and the number of
+HSMs alone decide which, so that nothing moves when a reading or a problem arrives.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import ClassVar, NamedTuple
 
@@ -36,6 +37,8 @@ _PLOT_TILE_HEIGHT = 4
 _PLOT_ASPECT = 14
 """The columns that a tile needs for each line of a plot. Tiles above one another share these lines."""
 _MIN_PLOT_LINE_WIDTH = 52
+_MIN_STATE_LINE_WIDTH = 36
+"""Width from which a line has room for the HSM's state."""
 _NAME_WIDTH = len(" ? hsm-abcdefghijk ")
 _INDENT = ("   ", TextRole.PLAIN)
 
@@ -103,6 +106,16 @@ class _Cell(NamedTuple):
     spans: Spans
 
 
+class _LineLayout(NamedTuple):
+    """How every card arranges its HSMs if they are no tiles."""
+
+    height: int = 1
+    columns: int = 1
+    """0 if the HSMs are signs."""
+    has_state_line: bool = False
+    """Whether each HSM has a second line."""
+
+
 class HsmLines(Detail):
     """The HSMs of one zone as lines or signs."""
 
@@ -113,13 +126,15 @@ class HsmLines(Detail):
         self._hsms: Sequence[HsmFigures] = ()
         self._plots: HsmPlots | None = None
         self._selected = ""
+        self._line_layout = _LineLayout()
         self._cells: tuple[Size, list[list[_Cell]]] | None = None
         self._lines = self._hsm_lines
 
-    def show_hsms(self, hsms: Sequence[HsmFigures], plots: HsmPlots | None, selected: str) -> None:
+    def show_hsms(self, hsms: Sequence[HsmFigures], layout: _LineLayout, plots: HsmPlots | None, selected: str) -> None:
         """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
-        if (hsms, plots, selected) == (self._hsms, self._plots, self._selected):
+        if (hsms, layout, plots, selected) == (self._hsms, self._line_layout, self._plots, self._selected):
             return
+        self._line_layout = layout
         self._hsms = hsms
         self._plots = plots
         self._selected = selected
@@ -155,7 +170,7 @@ class HsmLines(Detail):
 
     def _rows(self, room: Size) -> list[list[_Cell]]:
         if self._cells is None or self._cells[0] != room:
-            self._cells = room, _lay_out_cells(self._hsms, self._plots, room, self._selected)
+            self._cells = room, _lay_out_cells(self._hsms, self._line_layout, self._plots, room.width, self._selected)
         return self._cells[1]
 
 
@@ -183,11 +198,13 @@ class ZoneCards(Area, can_focus=True):
         self._shape: tuple[object, ...] = ()
         self._hour: LastHour | None = None
         self._plots: HsmPlots | None = None
-        """None unless there is room for plots, and something to plot."""
+        """None unless there is room for plots, and the counts were read."""
+        self.has_plots = False
+        """Whether the cards have room for the last hour."""
         self._tiles_per_row = 0
         """0 if the HSMs are lines."""
         self._tile_height = 0
-        self._card_height = 0
+        self._line_layout = _LineLayout()
         self._selected = ""
         self._shows_selection = False
 
@@ -200,11 +217,6 @@ class ZoneCards(Area, can_focus=True):
     def selected(self) -> str:
         """The id of the selected HSM; empty if it is gone. No other one takes its place."""
         return next((hsm.hsm_id for hsm in self.hsms if hsm.hsm_id == self._selected), "")
-
-    @property
-    def has_plots(self) -> bool:
-        """Whether the cards draw the last hour."""
-        return self._plots is not None
 
     def allow_focus(self) -> bool:
         """Allow the focus only if there is an HSM to select."""
@@ -243,10 +255,11 @@ class ZoneCards(Area, can_focus=True):
         if tiles_per_row:
             height = self._fit_tiles(ceil(most_hsms / tiles_per_row), Size(width // tiles_per_row, room.height - 2))
         else:
-            height = self._fit_lines(zones.values(), Size(width + 1, room.height - 2))
+            self._line_layout = _fit_lines(most_hsms, Size(width + 1, room.height - 2))
+            self._prepare_plots(has_room=self._line_layout.columns == 1 and width + 1 >= _MIN_PLOT_LINE_WIDTH)
+            height = self._line_layout.height
         self._zones = zones
         self._tiles_per_row = tiles_per_row
-        self._card_height = height
         if zones:
             self.styles.height = height + 2
         else:
@@ -266,23 +279,16 @@ class ZoneCards(Area, can_focus=True):
         spare_lines = (room.height + 1) // rows - 1 - _PLOT_TILE_HEIGHT
         self._prepare_plots(has_room=spare_lines >= 0)
         self._tile_height = _MIN_TILE_SIZE.height - 1
-        if self._plots:
+        if self.has_plots:
             self._tile_height = _PLOT_TILE_HEIGHT + 2 * min(spare_lines // 2, room.width // _PLOT_ASPECT // rows)
         return rows * (self._tile_height + 1) - 1
 
-    def _fit_lines(self, zones: Collection[Sequence[HsmFigures]], room: Size) -> int:
-        """Return the height of the lines. Selecting a sign adds its line, and must not change the height."""
-        most_lines = max((len(hsms) + sum(hsm.is_troubled for hsm in hsms) for hsms in zones), default=0)
-        self._prepare_plots(has_room=room.width >= _MIN_PLOT_LINE_WIDTH and most_lines <= room.height)
-        return max((len(_lay_out_cells(hsms, self._plots, room, hsms[-1].hsm_id)) for hsms in zones if hsms), default=1)
-
     def _prepare_plots(self, *, has_room: bool) -> None:
+        self.has_plots = has_room
         if not has_room:
             self._plots = None
         elif self._hour and self._plots is None:
-            plots = HsmPlots(self._hour)
-            if plots.keys.has_history or plots.sessions.has_history:
-                self._plots = plots
+            self._plots = HsmPlots(self._hour)
 
     def action_move(self, right: int, down: int) -> None:
         """Select the HSM beside, above or below the selected one."""
@@ -324,7 +330,7 @@ class ZoneCards(Area, can_focus=True):
         self._update_cards()
 
     def _update_cards(self) -> None:
-        """Redraw the HSMs in the existing cards. A card's note says what its bare numbers and plots are."""
+        """Redraw the HSMs in the existing cards. A card's note says what its bare numbers are."""
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
             has_selection = any(hsm.hsm_id == selected for hsm in hsms)
@@ -332,17 +338,28 @@ class ZoneCards(Area, can_focus=True):
             for tile, hsm in zip(panel.query(HsmTile), hsms, strict=False):
                 tile.show_hsm(hsm, self._plots, selected=hsm.hsm_id == selected)
             for lines in panel.query_children(HsmLines):
-                lines.show_hsms(hsms, self._plots, selected if has_selection else "")
+                lines.show_hsms(hsms, self._line_layout, self._plots, selected if has_selection else "")
             panel.note(self._note(len(hsms)))
 
     def _note(self, hsm_count: int) -> str:
-        if not hsm_count:
+        if not hsm_count or self._tiles_per_row or self._line_layout.has_state_line:
             return ""
-        if self._tiles_per_row:
-            return "last hour, one scale" if self._plots else ""
         if self._plots:
-            return "keys and sessions, last hour"
-        return "keys" if hsm_count <= self._card_height else pluralize(hsm_count, "HSM")
+            return "keys and sessions"
+        return "keys" if self._line_layout.columns else pluralize(hsm_count, "HSM")
+
+
+def _fit_lines(hsm_count: int, room: Size) -> _LineLayout:
+    """Give each HSM two lines in a narrow card, else one, in several columns if necessary, or else a sign."""
+    if not hsm_count:
+        return _LineLayout()
+    if room.width < _MIN_STATE_LINE_WIDTH and 2 * hsm_count <= room.height:
+        return _LineLayout(2 * hsm_count, has_state_line=True)
+    columns = ceil(hsm_count / room.height)
+    if columns <= max(1, room.width // _MIN_LINE_WIDTH):
+        return _LineLayout(ceil(hsm_count / columns), columns)
+    sign_rows = ceil(hsm_count / max(1, room.width // _SIGN_WIDTH))
+    return _LineLayout(min(room.height, sign_rows + 2), columns=0)
 
 
 def _count_text(number: float | None, noun: str = "") -> str:
@@ -401,35 +418,29 @@ def _tile_lines(hsm: HsmFigures, plots: HsmPlots | None, room: Size, *, selected
     return [
         name,
         with_note(state, users),
-        with_note(keys, _scale_text(plots.keys.low, plots.keys.high)),
+        keys,
         *((_INDENT, *line) for line in key_plot),
-        with_note(sessions, _scale_text(0, plots.sessions.high)),
+        sessions,
         *((_INDENT, *line) for line in session_plot),
     ]
 
 
-def _scale_text(low: int, high: int) -> str:
-    return f"{low:,} to {high:,}" if low < high else ""
-
-
-def _lay_out_cells(hsms: Sequence[HsmFigures], plots: HsmPlots | None, room: Size, selected: str) -> list[list[_Cell]]:
-    """Arrange a zone's HSMs in rows of cells: a line for each HSM, in several columns if necessary.
-
-    If that does not fit, each HSM is only a sign, followed by lines for the selected HSM and those with problems.
-    """
-    height = max(1, room.height)
-    for column_count in range(1, max(1, room.width // _MIN_LINE_WIDTH) + 1):
-        cells = [cell for hsm in hsms for cell in _line_cells(hsm, plots, room.width // column_count, selected)]
-        rows = ceil(len(cells) / column_count)
-        if rows <= height:
-            return [cells[row::rows] for row in range(rows)]
-    per_line = max(1, room.width // _SIGN_WIDTH)
+def _lay_out_cells(
+    hsms: Sequence[HsmFigures], layout: _LineLayout, plots: HsmPlots | None, width: int, selected: str
+) -> list[list[_Cell]]:
+    """Arrange a zone's HSMs in rows of cells. Signs are followed by the selected HSM and those with problems."""
+    if layout.has_state_line:
+        return [[cell] for hsm in hsms for cell in _two_line_cells(hsm, width, selected)]
+    if layout.columns:
+        cells = [_line_cell(hsm, plots, width // layout.columns, selected) for hsm in hsms]
+        return [cells[row :: layout.height] for row in range(min(layout.height, len(cells)))]
+    per_line = max(1, width // _SIGN_WIDTH)
     signs = [_sign_cell(hsm, selected) for hsm in hsms]
     sign_rows = [signs[start : start + per_line] for start in range(0, len(signs), per_line)]
     hsms_with_lines = [hsm for hsm in hsms if hsm.hsm_id == selected]
     hsms_with_lines += [hsm for hsm in hsms if hsm.is_troubled and hsm.hsm_id != selected]
-    line_rows = [[cell] for hsm in hsms_with_lines for cell in _line_cells(hsm, plots, room.width, selected)]
-    return [*sign_rows, *line_rows][:height]
+    line_rows = [[cell] for hsm in hsms_with_lines for cell in _two_line_cells(hsm, width, selected)]
+    return [*sign_rows, *line_rows][: layout.height]
 
 
 def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
@@ -438,24 +449,32 @@ def _sign_cell(hsm: HsmFigures, selected: str) -> _Cell:
     return _Cell(hsm.hsm_id, (SPACE, sign(hsm.mark)))
 
 
-def _line_cells(hsm: HsmFigures, plots: HsmPlots | None, width: int, selected: str) -> list[_Cell]:
-    """Return an HSM's line as one cell. A problem that does not fit is a second cell; another state is left out."""
+def _two_line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
+    """Return an HSM's name, and below it its state with the number of keys if that fits."""
+    name = _name_spans(hsm, role(hsm.mark) if hsm.is_troubled else TextRole.PLAIN, selected=hsm.hsm_id == selected)
+    state: Spans = _INDENT, _state_span(hsm)
+    keys = _count_text(hsm.keys, "key"), TextRole.MUTED
+    if sum(len(text) for text, _ in (*state, SPACE, keys)) <= width:
+        state = align_left_and_right(state, (keys,), width)
+    return [_Cell(hsm.hsm_id, tuple(fit_spans(line, width))) for line in (name, state)]
+
+
+def _line_cell(hsm: HsmFigures, plots: HsmPlots | None, width: int, selected: str) -> _Cell:
+    """Return an HSM's line. A state other than active takes the place of the plot of keys, if there is room."""
     problem_role = role(hsm.mark) if hsm.is_troubled else None
     name = _name_spans(hsm, problem_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
     counts: Spans = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
-    if plots and (hsm.state == "active" or hsm.is_troubled):
+    if hsm.state != "active" and width >= _MIN_STATE_LINE_WIDTH:
+        name = *name, SPACE, _state_span(hsm)
+    if plots:
         counts = _plotted_counts(hsm, plots, width - _NAME_WIDTH, problem_role or TextRole.MUTED)
-    with_state = (*name, SPACE, SPACE, _state_span(hsm))
-    if hsm.state != "active" and sum(len(text) for text, _ in (*with_state, SPACE, *counts)) <= width:
-        return [_Cell(hsm.hsm_id, align_left_and_right(with_state, counts, width))]
-    cells = [_Cell(hsm.hsm_id, align_left_and_right(name, counts, width))]
-    if hsm.is_troubled:
-        cells.append(_Cell(hsm.hsm_id, tuple(fit_spans((_INDENT, _state_span(hsm)), width))))
-    return cells
+    return _Cell(hsm.hsm_id, align_left_and_right(name, counts, width))
 
 
 def _plotted_counts(hsm: HsmFigures, plots: HsmPlots, width: int, key_role: TextRole) -> Spans:
     keys = f" {_count_text(hsm.keys).rjust(len(_count_text(plots.keys.high)))}  "
     sessions = f" {_count_text(hsm.sessions).rjust(len(_count_text(plots.sessions.high)))}"
     key_plot, session_plot = plots.lines(hsm, Size((width - len(keys) - len(sessions)) // 2, 1))
+    if hsm.state != "active":
+        key_plot = [()]
     return *key_plot[0], (keys, key_role), *session_plot[0], (sessions, TextRole.MUTED)
