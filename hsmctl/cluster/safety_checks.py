@@ -95,13 +95,13 @@ class SafetyChecks(Service):
         return safety_checks.equal_counts(active_ids, self._key_counts(cluster), self.clock.now(), can_wait=True)
 
     def caught_up(self, cluster: Cluster, replaced: str, remaining: Sequence[str]) -> Precondition:
-        """Check that the new HSM of a replacement holds as many token keys as the `remaining` HSMs.
+        """Check that the new HSM of a replacement holds as many token keys as the `remaining` HSMs that work.
 
         Every ACTIVE HSM that is neither `replaced` nor `remaining` counts as new.
         """
-        active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
-        new_ids = [hsm_id for hsm_id in active_ids if hsm_id not in (replaced, *remaining)]
-        old_ids = [hsm_id for hsm_id in active_ids if hsm_id in remaining]
+        new_ids = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id not in (replaced, *remaining)]
+        working = staying_hsms(cluster, (), self.known_unhealthy(cluster))
+        old_ids = [hsm.hsm_id for hsm in working if hsm.hsm_id in remaining]
         return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster), self.clock.now())
 
     def last_counts(self, cluster: Cluster) -> Mapping[str, float]:

@@ -174,7 +174,7 @@ class RemovalCheck(Service):
         if self.reads_keys(cluster) and not decision.evidence.reaches_all:
             failures.append(connection_shortfall(decision.evidence))
         for hsm in decision.hsms:
-            if decision.staying_ids and not hsm.is_counted:
+            if not hsm.is_counted and (decision.staying_ids or hsm.has_failed):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             if hsm.is_silent and self.connection.host_names(cluster):
                 failures.append(search.unchecked_staying)

@@ -1,6 +1,7 @@
 """Every command that deletes an HSM, and the advice, agree on whether a last copy is at risk."""
 
 import re
+from copy import deepcopy
 from dataclasses import replace
 
 import pytest
@@ -10,6 +11,7 @@ from support.model.last_copies import (
     PAUSE,
     SAFE,
     falls_silent,
+    gets_new_key,
     hides_logs,
     is_checked,
     is_dead,
@@ -23,7 +25,9 @@ from support.model.walk import walking
 
 from hsmctl.app.root import root
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, Unreachable
+from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
 pytestmark = pytest.mark.extended
 
@@ -164,6 +168,33 @@ def test_a_dead_hsm_parks_no_cluster(others, command):
         assert "no working HSM would be left" in refused.err
         assert "restores them" not in refused.out + refused.err
         assert delete(scene, command, f"{UNEQUAL} --allow-last-copy test").code == ExitCode.OK
+
+
+def test_a_replacement_waits_for_no_counts_of_a_dead_hsm():
+    with playing("plain", others_are_deleted, waits(DAY), is_dead, waits(HOUR)) as scene:
+        assert delete(scene, "hsm replace", f"{UNEQUAL} {SMALL}").code == ExitCode.OK
+
+
+def test_a_dead_only_hsm_stays_if_its_replacement_counts_fewer_keys():
+    with playing("plain", others_are_deleted, waits(DAY), PAUSE) as scene:
+        scene.cluster.backed_up_hsm = deepcopy(scene.cluster.hsms[scene.faulty])
+        for event in (gets_new_key, PAUSE, is_dead, waits(HOUR)):
+            event(scene)
+        assert "would destroy 1 key" in delete(scene, "hsm replace", f"{UNEQUAL} {SMALL}").err
+
+
+def test_a_surplus_counts_although_cloudwatch_answers_only_the_check():
+    with playing(*AT_RISK["it has an unlisted key and works"]) as scene:
+        cloudwatch = scene.machine.hsmctl().use(AwsMetrics)
+        read = cloudwatch.samples
+
+        def throttle_key_counts(cluster_id, hsm_ids, metric, span):
+            if metric == KEY_METRIC:
+                raise Unreachable("cloudwatch:GetMetricData", "rate exceeded")
+            return read(cluster_id, hsm_ids, metric, span)
+
+        cloudwatch.samples = throttle_key_counts  # the check itself reads with `samples_across`
+        assert "would destroy 1 key" in delete(scene, "hsm remove", UNEQUAL).err
 
 
 def test_parking_stops_if_its_last_hsm_dies_on_the_way():

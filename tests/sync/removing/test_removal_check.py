@@ -222,6 +222,17 @@ def test_the_count_check_of_an_earlier_release_still_waits_before_the_surplus_is
         run(connection, replace(plan, steps=(replace(delete, preconditions=(most_keys,)), wait)))
 
 
+def test_the_count_check_of_an_earlier_release_still_refuses_counts_that_stay_old(world, stored, tmp_path):
+    has_an_unlisted_key(world)
+    connection = world.hsmctl(stored, folder=tmp_path)
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], {})
+    delete, wait = plan.steps
+    most_keys = Precondition(key="richest", what="", holds=True, inputs={"awaits_counts": ""})
+    world.estate.now = lambda: NOW
+    with pytest.raises(Conflict, match="newer than the start"):
+        run(connection, replace(plan, steps=(replace(delete, preconditions=(most_keys,)), wait)))
+
+
 def test_a_plan_without_the_check_is_checked_when_it_runs(world, stored, tmp_path):
     connection = world.hsmctl(stored, folder=tmp_path)
     list_keys(world, "sole", "lacking")
@@ -239,6 +250,14 @@ def test_the_keys_of_a_degraded_hsm_that_the_host_does_not_reach_are_unknown(wor
 def test_without_a_client_host_equal_counts_suffice_for_a_degraded_hsm(world):
     FAULTS["hsm-degraded"](world)
     assert planned(world, replace(world.context, clients=()), f"hsm remove {SICK}").code == ExitCode.OK
+
+
+def test_without_a_client_host_a_dead_only_hsm_is_sent_to_the_repair_before_a_purchase(world):
+    world.plane.held[CLUSTER] = replace(three_hsms(), hsms=three_hsms().hsms[1:2])
+    FAULTS["node-killed"](world)
+    world.estate.keys[SICK] = ()
+    refused = planned(world, replace(world.context, clients=()), f"hsm replace {SICK} --allow-outage test")
+    assert "--repair" in refused.out
 
 
 def test_a_key_stays_at_risk_if_the_second_check_fails(world, stored):
