@@ -88,7 +88,7 @@ class LastCopySearch:
         self._failure = ""  # why the keys of every HSM that stays were not seen
         self._obstacle = ""  # why the HSMs were not read one by one
         self._check()
-        unshown = self._find_unshown()
+        searched = None if is_preview else self._find_unshown()
         decision = RemovalDecision(
             cluster=self._cluster,
             counts=self._read_counts(),
@@ -98,7 +98,7 @@ class LastCopySearch:
             problems=self._problems,
             evidence=self._report.evidence,
             findings=self._report.findings,
-            unshown=unshown,
+            searched=searched,
             obstacle=self._obstacle,
             gains_hsm=gains_hsm,
         )
@@ -165,9 +165,6 @@ class LastCopySearch:
         What was once shown is safe from then on. Reading the HSMs one by one is slow, so it is done at most once, and
         not at first for keys that are only being copied.
         """
-        if self._is_preview:
-            overdue = (problem for problem in self._uneven_problems() if not problem.finding.is_new)
-            return [problem for problem in overdue if not self._is_shown(problem)]
         first_round_by_key: dict[str, int] = {}  # by key reference, after how many pauses
         safe_ids: set[str] = set()
         has_read_each_hsm = False

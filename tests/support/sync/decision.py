@@ -14,7 +14,7 @@ def decide(leaving_id, evidence, counts=None, **facts):
 
 
 def copies_at_risk(leaving_id, evidence, counts=None, **facts):
-    return list(decide(leaving_id, evidence, counts, **facts).copies_at_risk(NOW))
+    return list(decide(leaving_id, evidence, counts, **{"searched": ()} | facts).copies_at_risk(NOW))
 
 
 def minutely(*values):

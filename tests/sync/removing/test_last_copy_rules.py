@@ -136,7 +136,7 @@ def test_a_user_that_every_active_hsm_has_remains_if_a_degraded_hsm_can_be_the_o
     ],
 )
 def test_only_a_new_key_that_the_answering_hsms_have_dropped_is_out_of_reach(finding, evidence, is_out_of_reach):
-    (copy,) = copies_at_risk(A, evidence, unshown=[problem(finding)])
+    (copy,) = copies_at_risk(A, evidence, searched=[problem(finding)])
     assert copy.is_out_of_reach is is_out_of_reach
 
 

@@ -27,7 +27,7 @@ def compare(problems, *counts):
         hsm_id: [Sample(NOW - timedelta(minutes=len(values) - index), value) for index, value in enumerate(values)]
         for hsm_id, values in zip(HSMS, counts, strict=True)
     }
-    return compare_unlisted(problems, samples, [A], [B, C], NOW)
+    return compare_unlisted(problems, samples, A, [B, C], NOW)
 
 
 @pytest.mark.parametrize("minutes", [1, 2, 5, 20, 40])
@@ -38,7 +38,7 @@ def test_a_gap_that_the_listed_key_explains_is_no_surplus(minutes):
 @pytest.mark.parametrize("minutes", [1, 2, 20, 40])
 def test_equal_counts_beside_a_missing_key_are_a_surplus(minutes):
     others = FULL[minutes:] + ONE_LESS[:minutes]
-    assert compare([READ], ONE_LESS, others, others).surplus == {A: 1}
+    assert compare([READ], ONE_LESS, others, others).surplus == 1
 
 
 def test_a_lead_over_only_one_hsm_is_a_doubt():

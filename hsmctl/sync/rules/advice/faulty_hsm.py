@@ -17,7 +17,7 @@ from hsmctl.sync.rules.advice.left_over import left_over_hsms
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
-from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, lacked_keys
 
 
 @dataclass(frozen=True)
@@ -35,8 +35,7 @@ class FaultyHsm:
     @cached_property
     def lacked_keys(self) -> list[OpenProblem]:
         """The problems of the listed keys that it lacks, or probably lacks."""
-        problems = (problem for problem in self.situation.problems if not problem.vanished_in)
-        return [problem for problem in problems if self.hsm.hsm_id in hsms_that_missed_keys([problem])]
+        return lacked_keys(self.situation.problems, self.hsm.hsm_id)
 
     @property
     def certainly_lacks_keys(self) -> bool:

@@ -55,8 +55,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
+from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_counts import noted_counts
-from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts
 
 Steps = tuple[NextStep, ...]
 
@@ -242,8 +242,9 @@ class _MissingKeyAdvice:
         self._original_ids = first_ids or present_ids - {purchase.hsm_id for purchase in self._purchases}
         self._original_ids -= self._added_ids
         self._joined_ids = present_ids - self._original_ids
-        self._unlisted = situation.unlisted_counts(self._faulty_ids)
-        self._relies_on_counts = situation.lists_all_but_kms and not self._unlisted.doubt
+        self._removal = situation.removal_of(self._faulty_ids)
+        self._counted_hsms = self._removal.hsms if situation.unlisted_owners else []
+        self._relies_on_counts = situation.lists_all_but_kms and not _doubt_of_counts(self._counted_hsms)
         self._needs_listing = bool(situation.unlisted_owners) and not self._relies_on_counts
 
     def steps(self) -> Steps:
@@ -268,7 +269,7 @@ class _MissingKeyAdvice:
             if self._finding.named_before and self._joined_ids and not self._why_reading_is_useless():
                 return _mark_due(hold, wait, verify)
             return self._locating_steps(hold, wait)
-        if self._unlisted.surplus:
+        if any(hsm.extra_keys for hsm in self._counted_hsms):
             return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
         if faulty := self._repairable_hsm():
             repair, *later_steps = _repair_steps(faulty, "AWS does not prescribe this.")
@@ -283,7 +284,7 @@ class _MissingKeyAdvice:
             return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
         if self._has_bought_enough():
             return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
-        if situation.copies_at_risk(self._faulty_ids):
+        if self._removal.unshown:
             return self._locating_steps(hold, wait)
         if self._needs_listing:
             return self._steps_with_unlisted_owners(hold, wait, add)
@@ -310,7 +311,8 @@ class _MissingKeyAdvice:
         situation = self._situation
         if not self._may_repair():
             return None
-        if self._why_reading_is_useless() and (situation.copies_at_risk(self._faulty_ids) or not self._unlisted.agree):
+        counts_agree = all(hsm.is_counted and hsm.unlisted.agree for hsm in self._counted_hsms)
+        if self._why_reading_is_useless() and (self._removal.unshown or not counts_agree):
             return None
         candidates = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
         faulty = max(
@@ -335,7 +337,7 @@ class _MissingKeyAdvice:
     def _removal_steps(self) -> Steps:
         release, remove, check = _removal_steps(self._situation, self._faulty_ids)
         if self._relies_on_counts:
-            remove = _with_key_store_override(remove, self._unlisted)
+            remove = _with_key_store_override(remove, self._counted_hsms)
         return release, remove, check
 
     def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
@@ -373,7 +375,7 @@ class _MissingKeyAdvice:
         """
         situation = self._situation
         counts_settled_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
-        if self._is_on_remaining_hsms(counts_settled_at) and not situation.copies_at_risk(self._faulty_ids):
+        if self._is_on_remaining_hsms(counts_settled_at) and not self._removal.unshown:
             if self._needs_listing:
                 step = _listing_step(situation, self._faulty_ids)
                 if situation.lists_all_but_kms and situation.now < counts_settled_at:
@@ -584,15 +586,16 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
-    keys_at_risk = [risk for risk in situation.copies_at_risk(leaving_ids) if risk.finding.subject.topic is Topic.KEYS]
-    leaving = situation.as_leaving(hsm.hsm_id)
+    removal = situation.removal_of(leaving_ids)
+    keys_at_risk = [risk for risk in removal.unshown if risk.finding.subject.topic is Topic.KEYS]
+    (leaving,) = removal.hsms
     noted, _ = noted_counts(situation.observations, hsm.hsm_id, max(situation.now - RECENT, leaving.in_sync_at))
     if keys_at_risk or leaving.extra_keys or leaving.extra_users or noted.is_at_risk:
         kind = "user" if leaving.extra_users else "key"
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
         support = _support_step(situation, why)
         return *_mark_due(add, check, support)[:2], replace(support, due=True)
-    counts_suffice = leaving.has_equal_kms_counts and not situation.copies_at_risk(leaving_ids)
+    counts_suffice = leaving.has_equal_kms_counts and not removal.unshown
     if situation.unlisted_owners and (noted.needs_listing or (leaving.has_missed_key and not counts_suffice)):
         return _mark_due(add, check, _listing_step(situation, leaving_ids))
     repair, release, last_check = _repair_steps(faulty, waiting_advice(hsm, situation))
@@ -649,13 +652,14 @@ def _repair_steps(faulty: FaultyHsm, caveat: str) -> Steps:
     )
 
 
-def _with_key_store_override(remove: NextStep, counts: UnlistedCounts) -> NextStep:
+def _with_key_store_override(remove: NextStep, hsms: Sequence[LeavingHsm]) -> NextStep:
     """Return the removal with the override that it needs beside a key store; the operator must give the reason."""
     says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
-    if counts.is_behind:
+    smallest = max((hsm.unlisted.smallest for hsm in hsms), default=1)
+    if any(hsm.unlisted.is_behind for hsm in hsms):
         says = f"The keys of {KMS_USER} can only be counted. Those that it lacks can hide one that only it has."
-    elif counts.smallest > 1:
-        hidden_keys = pluralize(counts.smallest - 1, "key")
+    elif smallest > 1:
+        hidden_keys = pluralize(smallest - 1, "key")
         says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
     override = {LAST_COPY_WAIVER: Blank("REASON")}
     command = change_commands(remove.command, lambda old: old.with_changes(options=override))
@@ -742,17 +746,22 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     """
     owners = owner_names(situation.unlisted_owners)
     risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
-    counts = situation.unlisted_counts(faulty)
-    if counts.surplus:
-        extra_keys = pluralize(max(counts.surplus.values()), "more key")
-        risk = f"Do not remove {some_hsms(tuple(counts.surplus))}: it counts {extra_keys} of {owners} than the others"
-    elif counts.doubt and situation.lists_all_but_kms:
-        risk += f": {counts.doubt}"
+    hsms = situation.removal_of(faulty).hsms
+    if surplus := {hsm.hsm_id: hsm.extra_keys for hsm in hsms if hsm.extra_keys}:
+        extra_keys = pluralize(max(surplus.values()), "more key")
+        risk = f"Do not remove {some_hsms(tuple(surplus))}: it counts {extra_keys} of {owners} than the others"
+    elif situation.lists_all_but_kms and (doubt := _doubt_of_counts(hsms)):
+        risk += f": {doubt}"
     if not situation.password_command:
         return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
     return NextStep(
         StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
     )
+
+
+def _doubt_of_counts(hsms: Sequence[LeavingHsm]) -> str:
+    """Say why the counts do not rule out an unlisted last copy on one of these HSMs; empty if they do."""
+    return next(filter(None, (hsm.doubt or hsm.unlisted.doubt for hsm in hsms)), "")
 
 
 def _cost_sentence(situation: Situation, hsm_count: int) -> str:

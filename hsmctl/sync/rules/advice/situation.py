@@ -42,9 +42,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
-from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
-from hsmctl.sync.rules.removing.listed_copies import is_at_risk, uneven_copies
-from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
+from hsmctl.sync.rules.removing.decision import RemovalCounts, RemovalDecision
+from hsmctl.sync.rules.removing.listed_copies import is_at_risk
 
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
@@ -374,39 +373,28 @@ class Situation:
         """
         return not is_at_risk(problem, leaving, [hsm.hsm_id for hsm in hsms], self.now)
 
-    def copies_at_risk(self, leaving: Collection[str]) -> list[OpenProblem]:
-        """Return the problems of keys and users whose last copy may be on a `leaving` HSM.
+    def removal_of(self, leaving: Collection[str]) -> RemovalDecision:
+        """Return what the decision about last copies says of these HSMs, from stored checks and recent counts alone."""
+        hsm_ids = frozenset(leaving)
+        if hsm_ids not in self._removals:
+            self._removals[hsm_ids] = RemovalDecision(
+                cluster=self.cluster,
+                counts={
+                    hsm_id: RemovalCounts(keys=self.key_counts, deletions=stored_deletions(self.observations, hsm_id))
+                    for hsm_id in hsm_ids
+                },
+                failed_ids=failed_hsm_ids(self.cluster, self.unhealthy),
+                now=self.now,
+                observations=self.observations,
+                problems=self.problems,
+                evidence=ClusterEvidence(cluster_id=self.cluster.cluster_id, active=()),
+            )
+        return self._removals[hsm_ids]
 
-        New keys are left out, because the removal itself waits for them to be copied.
-        """
-        remaining = self.remaining_hsms(leaving)
-        unevenly_copied = uneven_copies(self.problems, self._no_evidence, len(leaving))
-        overdue = (problem for problem in unevenly_copied if not problem.finding.is_new)
-        return [problem for problem in overdue if not self.is_shown_on(problem, remaining, leaving)]
-
-    def as_leaving(self, hsm_id: str) -> LeavingHsm:
-        """Return what the decision about last copies says of an HSM, from stored checks and recent counts alone."""
-        decision = RemovalDecision(
-            cluster=self.cluster,
-            counts={hsm_id: RemovalCounts(keys=self.key_counts, deletions=stored_deletions(self.observations, hsm_id))},
-            failed_ids=failed_hsm_ids(self.cluster, self.unhealthy),
-            now=self.now,
-            observations=self.observations,
-            problems=self.problems,
-            evidence=self._no_evidence,
-        )
-        return decision.hsms[0]
-
-    def unlisted_counts(self, leaving: Collection[str]) -> UnlistedCounts:
-        """Compare the numbers of unlisted keys on the `leaving` HSMs and the others, as the removal guard does."""
-        if not self.unlisted_owners:
-            return UnlistedCounts()
-        remaining_ids = [hsm.hsm_id for hsm in self.remaining_hsms(leaving)]
-        return compare_unlisted(self.problems, self.key_counts, leaving, remaining_ids, self.now)
-
-    @property
-    def _no_evidence(self) -> ClusterEvidence:
-        return ClusterEvidence(cluster_id=self.cluster.cluster_id, active=())
+    @cached_property
+    def _removals(self) -> dict[frozenset[str], RemovalDecision]:
+        """The decisions so far: thousands of missing keys can ask about one HSM."""
+        return {}
 
     def _is_recent(self, observation: Observation) -> bool:
         return self.now - observation.at <= RECENT

@@ -73,6 +73,12 @@ def hsms_that_missed_keys(problems: Sequence[OpenProblem]) -> set[str]:
     return hsm_ids
 
 
+def lacked_keys(problems: Sequence[OpenProblem], hsm_id: str) -> list[OpenProblem]:
+    """Return the problems of the keys that still exist, and that this HSM lacks or probably lacks."""
+    existing = (problem for problem in problems if not problem.vanished_in)
+    return [problem for problem in existing if hsm_id in hsms_that_missed_keys([problem])]
+
+
 def owner_names(owners: Collection[str]) -> str:
     """Name these users in a sentence; without any, the cluster's users are unknown."""
     return printable(list_names(sorted(owners))) or "any crypto user"

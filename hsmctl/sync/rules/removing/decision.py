@@ -29,11 +29,11 @@ from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, SyncFinding
 from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions
-from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, owner_names
+from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, lacked_keys, owner_names
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
 from hsmctl.sync.rules.removing.last_counts import CountsOverTime, LastCounts, noted_counts
-from hsmctl.sync.rules.removing.listed_copies import even_keys, is_gone, unlisted_owners
-from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
+from hsmctl.sync.rules.removing.listed_copies import even_keys, is_at_risk, is_gone, uneven_copies, unlisted_owners
+from hsmctl.sync.rules.removing.unlisted_counts import NO_RECENT_COUNTS, UnlistedCounts, compare_unlisted
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -66,8 +66,8 @@ class RemovalDecision:
     problems: Sequence[OpenProblem]
     evidence: ClusterEvidence
     findings: Sequence[SyncFinding] = ()
-    unshown: Sequence[OpenProblem] = ()
-    """The problems whose key or user is not shown on an HSM that stays."""
+    searched: Sequence[OpenProblem] | None = None
+    """What a search has left `unshown`; None if only stored checks are known."""
     obstacle: str = ""
     """Why the HSMs were not read one by one."""
     gains_hsm: bool = False
@@ -77,6 +77,15 @@ class RemovalDecision:
     def staying_ids(self) -> set[str]:
         """The HSMs on which the keys must be."""
         return {hsm.hsm_id for hsm in staying_hsms(self.cluster, self.counts, self.failed_ids)}
+
+    @cached_property
+    def unshown(self) -> Sequence[OpenProblem]:
+        """The problems whose key or user is not shown on an HSM that stays. Only a search waits for new keys."""
+        if self.searched is not None:
+            return self.searched
+        uneven = uneven_copies(self.problems, self.evidence, len(self.counts))
+        overdue = (problem for problem in uneven if not problem.finding.is_new)
+        return [problem for problem in overdue if is_at_risk(problem, self.counts, self.staying_ids, self.now)]
 
     @cached_property
     def unlisted_owners(self) -> tuple[str, ...] | None:
@@ -152,9 +161,9 @@ class LeavingHsm:
     @cached_property
     def extra_keys(self) -> int:
         """How many more keys it has, or has had, than every HSM that stays."""
-        leads = [self.totals.surplus.get(self.hsm_id, 0), self._noted_extra_keys]
+        leads = [self.totals.surplus, self._noted_extra_keys]
         if not self._are_all_keys_listed:
-            leads.append(self.unlisted.surplus.get(self.hsm_id, 0))
+            leads.append(self.unlisted.surplus)
         return max(*leads, self._keys.undeleted.outgrown_surplus(self.keys_cleared_at))
 
     @cached_property
@@ -164,10 +173,9 @@ class LeavingHsm:
         if evidence.users is not None and evidence.reaches_all:
             return 0
         users = self._users.undeleted
-        lead = self._compare(users).surplus.get(self.hsm_id, 0)
         noted, noted_at = noted_counts(self.decision.observations, self.hsm_id, self.in_sync_at)
         noted_lead = noted.extra_users + noted.deleted_users - self._users.deletions_counted_by(noted_at)
-        return max(lead, users.outgrown_surplus(self.in_sync_at), noted_lead)
+        return max(self._compare(users).surplus, users.outgrown_surplus(self.in_sync_at), noted_lead)
 
     @cached_property
     def has_missed_key(self) -> bool:
@@ -201,7 +209,7 @@ class LeavingHsm:
         if self.counts.error or self._are_all_keys_listed or not self.decision.staying_ids:
             return self.counts.error
         if not self.has_failed:
-            return self.totals.doubt if self.is_counted else "CloudWatch has no recent key counts of these HSMs"
+            return self.totals.doubt if self.is_counted else NO_RECENT_COUNTS
         if self.counts.are_merged:
             return f"CloudWatch has merged the old counts, and they changed around the failure of {self.hsm_id}"
         lacks_stand_in = self._keys.was_counted_alone and not self._keys.has_stand_in(self.counts.replacements)
@@ -308,13 +316,12 @@ class LeavingHsm:
 
     @cached_property
     def _lacked_keys(self) -> set[object]:
-        problems = (problem for problem in self.decision.problems if not problem.vanished_in)
-        return {problem.finding.key for problem in problems if self.hsm_id in hsms_that_missed_keys([problem])}
+        return {problem.finding.key for problem in lacked_keys(self.decision.problems, self.hsm_id)}
 
     def _compare(self, history: CountsOverTime, problems: Sequence[OpenProblem] = ()) -> UnlistedCounts:
         if self.has_failed or not self.is_counted:
             return history.compare_last(problems)
-        return compare_unlisted(problems, history.samples, (self.hsm_id,), history.staying_ids, self.decision.now)
+        return compare_unlisted(problems, history.samples, self.hsm_id, history.staying_ids, self.decision.now)
 
     @property
     def _noted_extra_keys(self) -> int:

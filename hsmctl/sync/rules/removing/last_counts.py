@@ -75,8 +75,7 @@ class CountsOverTime:
         if self.last_value is None or not first_values:
             return UnlistedCounts(doubt="CloudWatch has no key counts of these HSMs")
         if self.was_counted_alone:
-            lead = int(self.last_value - min(first_values))
-            surplus = {self.hsm_id: lead} if lead > 0 else {}
+            surplus = max(0, int(self.last_value - min(first_values)))
             return UnlistedCounts(surplus=surplus, doubt="no HSM that remains was counted before the failure")
         start = self.last_at - ORDINARY.counts_span
         end = self.last_at + FRESH
@@ -84,7 +83,7 @@ class CountsOverTime:
             hsm_id: [sample for sample in self.samples[hsm_id] if start <= sample.at <= end]
             for hsm_id in self._counted_then()
         }
-        return compare_unlisted(problems, samples_then, (self.hsm_id,), self.staying_ids, self.last_at)
+        return compare_unlisted(problems, samples_then, self.hsm_id, self.staying_ids, self.last_at)
 
     def would_lead(self, lacked_count: int) -> bool:
         """Return whether the HSM would have had a surplus if it also had the keys or users that it lacks."""
@@ -147,7 +146,7 @@ class CountsOverTime:
         }
 
     def _lead(self, samples: Samples) -> int:
-        return replace(self, samples=samples).compare_last().surplus.get(self.hsm_id, 0)
+        return replace(self, samples=samples).compare_last().surplus
 
     def _lead_before(self, moment: datetime) -> int:
         return self._lead(

@@ -6,8 +6,8 @@ key more than the others, which its removal would destroy. Equal numbers prove l
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from datetime import datetime
 
 from hsmctl.aws.metrics import Samples
@@ -16,19 +16,21 @@ from hsmctl.cluster.rules.lasting_gaps import present_gap
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.state.rules.open_problems import OpenProblem
 
+NO_RECENT_COUNTS = "CloudWatch has no recent key counts of these HSMs"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnlistedCounts:
-    """How the unlisted keys of the HSMs to be removed compare with those of the remaining HSMs."""
+    """How the unlisted keys of a leaving HSM compare with those of the HSMs that stay."""
 
-    surplus: Mapping[str, int] = field(default_factory=dict)
-    """By leaving HSM, how many more it has than every remaining one."""
+    surplus: int = 0
+    """How many more it has than each of them."""
     doubt: str = ""
     """Why the numbers do not rule a surplus out; empty if they do."""
     smallest: int = 1
     """The smallest surplus that the counts would show."""
     is_behind: bool = False
-    """Whether a leaving HSM has fewer than a remaining one. The keys that it has missed can then hide an extra one."""
+    """Whether it has fewer than one of them. The keys that it has missed can then hide an extra one."""
 
     @property
     def agree(self) -> bool:
@@ -37,13 +39,9 @@ class UnlistedCounts:
 
 
 def compare_unlisted(
-    problems: Sequence[OpenProblem],
-    samples: Samples,
-    leaving: Collection[str],
-    remaining: Collection[str],
-    now: datetime,
+    problems: Sequence[OpenProblem], samples: Samples, leaving_id: str, staying_ids: Collection[str], now: datetime
 ) -> UnlistedCounts:
-    """Compare each leaving HSM with each remaining one.
+    """Compare a leaving HSM with each that stays.
 
     Only a reading may say which listed keys an HSM lacks, because any other answer was derived from these counts.
     """
@@ -52,33 +50,29 @@ def compare_unlisted(
         finding = problem.finding
         if finding.key is None or not finding.is_partial or problem.vanished_in:
             continue
-        if problem.reading and _was_read_on(problem, leaving, now):
+        if problem.reading and _was_read_on(problem, leaving_id, now):
             lacking_by_key[finding.key.reference or finding.problem_id] = problem.reading.hsms
         elif not finding.is_new:
             return UnlistedCounts(doubt="the HSMs were not read one by one")
     reporting_ids = latest_hsm_counts(select_recent(samples, now)).keys()
-    other_ids = reporting_ids & {*remaining}
-    if not other_ids or not reporting_ids >= {*leaving}:
-        return UnlistedCounts(doubt="CloudWatch has no recent key counts of these HSMs")
+    other_ids = reporting_ids & {*staying_ids}
+    if not other_ids or leaving_id not in reporting_ids:
+        return UnlistedCounts(doubt=NO_RECENT_COUNTS)
     counts = {}  # as if each HSM had every listed key
-    for hsm_id, hsm_counts in counts_by_minute(samples, [*leaving, *other_ids]).items():
+    for hsm_id, hsm_counts in counts_by_minute(samples, [leaving_id, *other_ids]).items():
         lacked_keys = sum(hsm_id in lacking_ids for lacking_ids in lacking_by_key.values())
         counts[hsm_id] = {minute: count + lacked_keys for minute, count in hsm_counts.items()}
-    surplus = {}
-    doubt = ""
-    smallest = 1
-    for hsm_id in sorted(leaving):
-        gaps = [present_gap(counts[hsm_id], counts[other_id], now) for other_id in other_ids]
-        if lead := min(gap.size for gap in gaps):
-            surplus[hsm_id] = lead
-        if any(gap.size or gap.is_doubtful for gap in gaps):
-            doubt = f"another HSM counts fewer keys than {hsm_id}"
-        smallest = max(smallest, min(gap.smallest for gap in gaps))
-    lags = (present_gap(counts[other_id], counts[hsm_id], now) for hsm_id in leaving for other_id in other_ids)
-    is_behind = any(lag.size or lag.is_doubtful for lag in lags)
-    return UnlistedCounts(surplus=surplus, doubt=doubt, smallest=smallest, is_behind=is_behind)
+    leads = [present_gap(counts[leaving_id], counts[other_id], now) for other_id in other_ids]
+    lags = [present_gap(counts[other_id], counts[leaving_id], now) for other_id in other_ids]
+    may_lead = any(lead.size or lead.is_doubtful for lead in leads)
+    return UnlistedCounts(
+        surplus=min(lead.size for lead in leads),
+        doubt=f"another HSM counts fewer keys than {leaving_id}" if may_lead else "",
+        smallest=min(lead.smallest for lead in leads),
+        is_behind=any(lag.size or lag.is_doubtful for lag in lags),
+    )
 
 
-def _was_read_on(problem: OpenProblem, hsm_ids: Collection[str], now: datetime) -> bool:
+def _was_read_on(problem: OpenProblem, hsm_id: str, now: datetime) -> bool:
     reading = problem.read_in
-    return reading is not None and now - reading.at <= RECENT and {*hsm_ids} <= {*reading.scope.hsms}
+    return reading is not None and now - reading.at <= RECENT and hsm_id in reading.scope.hsms
