@@ -30,10 +30,9 @@ class Section:
 SECTIONS: Mapping[str, Section] = {
     "environment": Section("configuration", "Environment variables"),
     "first-look": Section("connect", "Set up a context"),
-    "fleets": Section("monitoring", "Many clusters"),
+    "fleets": Section("prometheus", "Many clusters"),
     "initialization": Section("first-cluster", "Initialize step by step"),
     "kms-choose": Section("kms", "KMS or CloudHSM"),
-    "runbook": Section("troubleshooting", "Runbook"),
     "tokens": Section("keys", "Tokens"),
     "tour": Section("lab", "Tour"),
     "unattended": Section("security", "Passwords and unattended use"),

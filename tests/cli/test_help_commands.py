@@ -230,10 +230,12 @@ def test_the_name_of_a_released_page_shows_its_section(name: str) -> None:
     assert pointer == f"This is a section of `hsmctl help {section.page}`.\n"
 
 
-@pytest.mark.parametrize(("topic", "title"), [("team", "Teams"), ("terraform", "Terraform, CloudFormation and CDK")])
+@pytest.mark.parametrize(
+    ("topic", "title"), [("runbook", "Runbook"), ("team", "Teams"), ("terraform", "Terraform, CloudFormation and CDK")]
+)
 def test_a_released_topic_that_is_now_a_page_keeps_its_title(topic: str, title: str) -> None:
     assert hsmctl(World(), "help", topic).out.startswith(f"# {title}\n")
 
 
 def test_a_misspelt_section_gets_the_nearest_name() -> None:
-    assert hsmctl(World(), "help", "runbok").err.splitlines()[1] == "hint: did you mean runbook?"
+    assert hsmctl(World(), "help", "verdcts").err.splitlines()[1] == "hint: did you mean verdicts?"

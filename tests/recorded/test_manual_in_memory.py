@@ -163,7 +163,8 @@ def test_work_without_the_interactive_mode(reader):
     reader.follow()
 
 
-@compares_output("clusters", "Keep clients up to date", "Give each cluster its own password")
+@compares_output("clusters", "Keep clients up to date")
+@compares_output("several-clusters", "Give each cluster its own password")
 def test_settings_for_clusters(reader):
     reader.follow()
 
@@ -241,7 +242,8 @@ def test_create_and_repair_a_key_store(tmp_path):
     reader.follow()
 
 
-@compares_output("monitoring", "CloudWatch", "As a service", "Alerts")
+@compares_output("monitoring", "CloudWatch")
+@compares_output("prometheus", "As a service", "Alerts")
 def test_write_the_files_for_monitoring(reader):
     for folder in ("etc/systemd/system", "etc/prometheus"):
         (reader.folder / folder).mkdir(parents=True)

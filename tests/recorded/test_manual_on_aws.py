@@ -220,19 +220,19 @@ def test_unattended_use(lab: Rehearsal) -> None:
     page.type("hsmctl -c prod user create ann --role crypto-user --cluster restored --sink ssm:/hsm/ann")
 
 
-@compares_output("clusters", "Change a password that clusters share")
+@compares_output("several-clusters", "Change a password that clusters share")
 def test_change_a_password_that_clusters_share(lab: Rehearsal) -> None:
     shared = password("hsm/admin")
-    moving = procedure(lab, "clusters", "Change a password that clusters share")
+    moving = procedure(lab, "several-clusters", "Change a password that clusters share")
     moving.replacements["staging"] = "restored"
-    moving.follow(until="timeline")
+    moving.follow()
     assert password("hsm/admin") == shared != password("hsm/restored/admin")
 
 
-@compares_output("clusters", "Use several clusters in one context")
+@compares_output("several-clusters", "Use several clusters in one context")
 @compares_output("first-cluster", "With an offline CA")
 def test_several_clusters_in_one_context_the_second_with_an_offline_ca(lab: Rehearsal) -> None:
-    page = procedure(lab, "clusters", "Use several clusters in one context", "provisioner")
+    page = procedure(lab, "several-clusters", "Use several clusters in one context", "provisioner")
     page.replacements["app1,app2"] = "app1"  # app2 has moved to the restored cluster
     page.type("hsmctl -c prod config set cluster.restored.customer_ca customerCA.crt")  # step 1 for that cluster
     results = page.follow(until="prod status")

@@ -28,9 +28,10 @@ from hsmctl.cli.view import Page, View
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
     "Get started": ("connect", "installation", "lab", "first-cluster", "ui"),
-    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "monitoring", "troubleshooting"),
+    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting"),
+    "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
     "Administration": ("changes", "client-hosts", "users", "hardening", "recovery", "posture", "security"),
-    "Working with others": ("team", "terraform"),
+    "Larger setups": ("several-clusters", "team", "terraform"),
     "Applications": ("integrations", "kms"),
     "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
     "Development": DEVELOPER_PAGES,
