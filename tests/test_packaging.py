@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -71,8 +72,17 @@ def installed(sdist: Path) -> Path:
 
 @pytest.fixture(scope="module")
 def installed_with_lab(sdist: Path) -> Path:
-    """What the README's line installs."""
-    return install(f"{sdist}[lab]", sdist.with_name("with-lab"))
+    """What the page on installation installs from a Git URL. The repository has the source as it is now."""
+    repository = sdist.with_name("source")
+    shutil.copy(ROOT / ".gitignore", repository)
+    variables = home_variables(sdist.parent) | {"PATH": os.environ["PATH"]}
+    for words in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit -m source"):
+        subprocess.run(["git", *words.split()], cwd=repository, env=variables, check=True, capture_output=True)
+    page = (ROOT / "hsmctl" / "manual" / "installation.md").read_text()
+    (requirement,) = set(re.findall(r"install '(.*URL)'", page))
+    (example_url,) = re.findall(r"`(file:.*?)`", page)
+    url = example_url.replace("/path/to/checkout", str(repository))
+    return install(requirement.replace("URL", url), sdist.with_name("with-lab"))
 
 
 @pytest.fixture
@@ -118,6 +128,12 @@ def test_the_key_tasks_run_as_printed(reader_variables: dict[str, str], tmp_path
     blocks = examples((ROOT / "hsmctl" / "manual" / "key-tasks.md").read_text())
     assert blocks
     paste(blocks, reader_variables, tmp_path, LAB_WITHOUT_KEYS)
+
+
+def test_the_git_url_installs_the_command_with_the_lab(installed_with_lab: Path, tmp_path: Path) -> None:
+    ran = run(installed_with_lab / "bin" / "hsmctl", tmp_path, "doctor", "-o", "json")
+    checks = {each["what"]: each for each in json.loads(ran.stdout)["data"]}
+    assert checks["extra lab"]["next_step"] is None
 
 
 def code_block(page: str, heading: str) -> str:

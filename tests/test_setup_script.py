@@ -1,5 +1,7 @@
 """scripts/setup and scripts/demo on machines that lack something, with stand-ins for the system's programs."""
 
+import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -91,3 +93,15 @@ def test_on_macos_the_demo_prints_the_container_of_the_manual(run):
     assert ran.returncode == 1
     command = ran.stderr.partition("docker run")[2].splitlines()[0]
     assert command in (ROOT / "hsmctl/manual/installation.md").read_text()
+
+
+def test_the_first_lines_of_the_readme_are_scripts_that_need_no_argument():
+    block = (ROOT / "README.md").read_text().split("```")[1]
+    lines = [shlex.split(line, comments=True) for line in block.splitlines()[1:]]
+    assert lines == [["scripts/setup"], ["scripts/demo"], ["scripts/test"]]
+    assert [script for (script,) in lines if not os.access(ROOT / script, os.X_OK)] == []
+
+
+@pytest.mark.parametrize("script", ["demo", "test"])
+def test_a_script_of_the_readme_installs_what_it_needs_by_itself(run, script):
+    assert "setup: packages are missing" in run(script, {"openssl": ""}).stderr

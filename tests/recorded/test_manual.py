@@ -37,6 +37,7 @@ pytestmark = pytest.mark.extended
 MANUAL = Path(hsmctl.__file__).parent / "manual"
 PAGES = {path.stem: path.read_text() for path in sorted(MANUAL.glob("*.md"))}
 TEXTS = PAGES | {"README": (Path(__file__).parents[2] / "README.md").read_text()}
+RELEASED_COMMITS = re.findall(r"\b([0-9a-f]{7})[0-9a-f]?\b", PAGES["releasing"])
 ADD_KEYS = ("lab", "keys", "key-tasks", "README")
 """These run last, because the others show the number of keys in a new lab. The README replaces the lab."""
 HAS_OWN_CONTEXT = "key-tasks"
@@ -104,7 +105,13 @@ def test_a_page_names_all_that_there_is(page: str, words: list[str]) -> None:
 
 @pytest.mark.parametrize("name", sorted(TEXTS.keys() - {"releasing"}))
 def test_a_page_for_users_names_no_commit(name: str) -> None:
-    assert not re.findall(r"7a2d0b9|5f2128f|3b44661|ee147d6|e28a78f", TEXTS[name])
+    assert not [commit for commit in RELEASED_COMMITS if commit in TEXTS[name]]
+
+
+def test_the_source_names_releases_and_no_commits() -> None:
+    sources = [path.read_text() for area in ("hsmctl", "screens") for path in (MANUAL.parents[1] / area).rglob("*.py")]
+    assert "ee147d6" in RELEASED_COMMITS
+    assert not [commit for commit in RELEASED_COMMITS if any(commit in source for source in sources)]
 
 
 def test_help_lists_every_page() -> None:

@@ -4,9 +4,12 @@ import json
 import re
 import shlex
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
+from support.host.memory_clients import ADMIN_PASSWORD
+from support.shown_output import first_mismatch, replace_words
 from support.status.alert_situations import (
     AWS_FAILS,
     CLOUDWATCH_FAILS,
@@ -18,10 +21,11 @@ from support.status.alert_situations import (
     world_with,
 )
 from support.status.replay import DEAD, REMOVED, replay, target
-from support.world import CLUSTER, HSMS, NOW, World
+from support.world import CLUSTER, HSMS, NOW, REGION, World
 from support.world_faults import FAULTS
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.status.rules.alerts import FINDING_ALERTS
 
 pytestmark = pytest.mark.extended
@@ -297,6 +301,23 @@ def test_each_key_has_an_alert_whose_label_stays_text(tmp_path):
     assert sorted(page["about"] for page in pages) == sorted(labels)
     assert all(f"Key {page['about']} is missing" in page["description"] for page in pages)
     assert {page["summary"] for page in pages} == {"lab: A key is missing on an HSM"}
+
+
+def test_the_readme_shows_a_page_as_it_is_sent(tmp_path):
+    password_file = tmp_path / "password"
+    password_file.touch(0o600)
+    password_file.write_text(ADMIN_PASSWORD)
+    world = world_with(FAULTS["key-missing"])
+    context = replace(world.context, password=Source(SourceKind.FILE, (str(password_file),)))
+    hsmctl(world, "sync", "check", context=context)
+    metrics = hsmctl(world, "metrics", "write", "-", context=context).out
+    alert = "CloudHsmKeyMissing", 1
+    (page,) = replay(tmp_path, exporter([metrics] * 2), alerts=[alert]).pages[alert]
+
+    readme = (Path(__file__).parents[2] / "README.md").read_text()
+    quoted = " ".join(re.findall(r"(?m)^> (.*)", readme))
+    shown = replace_words(quoted, {"**": "", "us-east-1": REGION, "backup-wrap-003": page["about"]})
+    assert first_mismatch(shown, f"{page['summary']} {page['description']}") is None, page
 
 
 def test_other_words_do_not_restart_an_alert(tmp_path):
