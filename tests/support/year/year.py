@@ -55,6 +55,7 @@ class Year:
         self._sizes = {cluster: len(cluster.hsms) for cluster in (team.orders, team.billing)}
         self._cron_pages = []
         self._open_incidents = Counter()
+        self._undrawn_faults = []
         self._agenda = []
         self._order = count()
         self._looked_at = 0.0
@@ -224,9 +225,9 @@ class Year:
     def faults_begin(self, *makers, cluster=None):
         """One fault, or one time in four two that overlap. The operator comes after 40 minutes or later."""
         cluster = cluster or self.chance.choice(list(self._sizes))
-        makers = makers or self.chance.sample(FAULTS, self.chance.choice((1, 1, 1, 2)))
         if not all(map(self._is_calm, (cluster, self.team.orders))):
             return
+        makers = makers or self._draw_faults()
         faults = [replace(make(self, cluster), kind=make.__name__) for make in makers]
         self.events.update(f"fault: {fault.kind}" for fault in faults)
         _log.debug("%.3f faults of %s: %s", self.now / DAY, cluster.name, [(f.kind, f.names[0]) for f in faults])
@@ -238,6 +239,15 @@ class Year:
             self.later(HOUR, partial(self.happen, self.check_clients))
             delay += HOUR
         self.later(delay, partial(self.happen, partial(self._repair, faults)))
+
+    def _draw_faults(self):
+        """Every kind has its turn before one comes again."""
+        if not self._undrawn_faults:
+            self._undrawn_faults = self.chance.sample(FAULTS, len(FAULTS))
+        number = self.chance.choice((1, 1, 1, 2))
+        drawn = self._undrawn_faults[:number]
+        del self._undrawn_faults[:number]
+        return drawn
 
     def _repair(self, faults):
         """Paste the advice; then mend by hand what is left, and paste what is still printed."""
