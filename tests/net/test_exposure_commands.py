@@ -12,7 +12,7 @@ from support.net.connectivity import NAMES, Document, row, scenario, snapshot_fi
 from support.net.net_cli import net, world_of, written
 from support.net.network_world import SnapshotNetwork
 from support.schema_check import validate
-from support.world import World, aws_context
+from support.world import ACCOUNT, World, aws_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.entries import ClientEntry
@@ -163,6 +163,56 @@ def audit_of_a_range(*clients: ClientEntry) -> str:
     row(document, "NetworkInterfaces", "eni-app")["Attachment"] = {"InstanceId": "i-app", "DeviceIndex": 0}
     context = replace(aws_context(), clients=clients)
     return hsmctl(world_of(document), "posture", "check", "--rule", "NW-01", context=context).out
+
+
+def with_unmarked_kms_interface(**changes: Any) -> Document:
+    document = scenario("same-vpc")
+    snapshot = document["snapshot"]
+    cluster_group = row(document, "SecurityGroups", "sg-hsm")
+    members = {"IpProtocol": "-1", "UserIdGroupPairs": [{"GroupId": "sg-hsm"}, {"GroupId": "sg-other"}]}
+    cluster_group["IpPermissions"].append(members)
+    cluster_group["IpPermissionsEgress"] = [members]
+    snapshot["SecurityGroups"] += [{**cluster_group, "GroupId": name} for name in ("sg-kms", "sg-other")]
+    neighbour = row(document, "NetworkInterfaces", "eni-app")
+    address = neighbour["PrivateIpAddress"].rpartition(".")[0] + ".254"
+    interface = {
+        "SubnetId": neighbour["SubnetId"],
+        "NetworkInterfaceId": "eni-kms",
+        "PrivateIpAddress": address,
+        "OwnerId": ACCOUNT,
+        "RequesterManaged": False,
+        "Attachment": {"InstanceOwnerId": "444444444444"},
+        "Description": "KMS managed ENI for cluster cluster-1",
+        "Groups": [{"GroupId": "sg-kms"}, {"GroupId": "sg-hsm"}],
+    }
+    snapshot["NetworkInterfaces"].append(interface | changes)
+    return document
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict"),
+    [
+        ({}, "unknown"),
+        ({"Attachment": {}}, "exposed"),
+        ({"Description": "Network interface for DBProxy orders"}, "exposed"),
+        ({"Groups": [{"GroupId": "sg-hsm"}]}, "exposed"),
+        ({"Groups": [{"GroupId": "sg-other"}]}, "exposed"),
+        ({"Groups": [{"GroupId": "sg-hsm"}, {"GroupId": "sg-kms"}, {"GroupId": "sg-other"}]}, "exposed"),
+    ],
+)
+def test_an_interface_that_may_be_of_kms_is_listed_as_unknown(changes: Any, verdict: str, tmp_path: Path) -> None:
+    data = exposure(tmp_path, with_unmarked_kms_interface(**changes))
+    assert [(source["name"], source["verdict"]) for source in data["sources"]] == [("eni-kms", verdict)]
+
+
+def test_registering_the_group_of_kms_settles_the_doubt() -> None:
+    world = world_of(with_unmarked_kms_interface())
+    app = ClientEntry(name="app", source="eni-app")
+    context = replace(aws_context(), clients=(app,))
+    assert "source sg-kms" in hsmctl(world, "net", "exposure", context=context).out
+    assert "KMS key store" in hsmctl(world, "posture", "check", "--rule", "NW-01", context=context).out
+    context = replace(context, clients=(app, ClientEntry(name="kms", source="sg-kms")))
+    assert hsmctl(world, "net", "exposure", context=context).code == ExitCode.OK
 
 
 def test_the_audit_offers_to_register_an_instance_before_it_offers_to_revoke() -> None:

@@ -36,6 +36,8 @@ from hsmctl.net.rules.exposure import AccessFound, Exposure, Registered, admits_
 from hsmctl.net.rules.finding import FindingCode
 from hsmctl.net.rules.json_row import row_of
 
+_SETTLED_BY_SETTINGS = (FindingCode.CROSS_ACCOUNT_OPAQUE, FindingCode.KMS_INTERFACE_UNMARKED)
+
 
 class ExposureVerdict(Scale):
     """Whether a source that is no registered client can reach the HSMs, worst first."""
@@ -233,9 +235,7 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
         yield ""
         yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)
     uncertainties = (*document.unknown, *(row.why for row in document.sources if row.why))
-    yield from dict.fromkeys(
-        f"  next: {gap.fix}" for gap in uncertainties if gap.code == FindingCode.CROSS_ACCOUNT_OPAQUE
-    )
+    yield from dict.fromkeys(f"  next: {gap.fix}" for gap in uncertainties if gap.code in _SETTLED_BY_SETTINGS)
 
 
 def _table(document: NetExposure, page: Page) -> list[str]:

@@ -16,7 +16,13 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.interface_roles import CLIENT_VPN_DESCRIPTION, InterfaceRole, role_of, service_description
+from hsmctl.net.rules.interface_roles import (
+    CLIENT_VPN_DESCRIPTION,
+    InterfaceRole,
+    is_of_service,
+    role_of,
+    service_description,
+)
 from hsmctl.net.rules.json_row import Row
 
 
@@ -111,6 +117,8 @@ class Interface:
     role: InterfaceRole = InterfaceRole.HOST
     of_kms: bool = False
     """Whether KMS made it for a key store. `net exposure` leaves it out, so only RequesterManaged is proof enough."""
+    may_be_of_kms: bool = False
+    """Whether an AWS service has made it, and it has the description of KMS's, which a customer may have changed."""
     of_pods: bool = False
     """Whether the VPC CNI of EKS made it for the pods of a node."""
     of_client_vpn: bool = False
@@ -138,6 +146,7 @@ class Interface:
             device_index=attachment.number("DeviceIndex") or 0,
             role=role_of(row),
             of_kms=row.flag("RequesterManaged") is True and is_kms_description(row.text("Description")),
+            may_be_of_kms=is_of_service(row) and is_kms_description(row.text("Description")),
             of_pods=is_cni_description(row.text("Description")),
             of_client_vpn=service_description(row) == CLIENT_VPN_DESCRIPTION,
             has_public_address=row.row("Association").has("PublicIp"),

@@ -11,12 +11,13 @@ that nobody has access.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from hsmctl.aws.cluster import Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.settings.hints import NAME, set_client
 from hsmctl.net.rules.address_places import has_only_users
 from hsmctl.net.rules.cidr import Cidr, TooFragmentedError, collapse, split_range
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
@@ -30,6 +31,7 @@ from hsmctl.net.rules.finding import (
     NetSeverity,
     NetVerdict,
     PairResult,
+    make_finding,
     too_fragmented_finding,
     verdict_of,
 )
@@ -93,7 +95,7 @@ class AccessFound:
 
     source: AccessSource
     sure: bool
-    """Whether the path is open; otherwise part of it is unknown."""
+    """Whether a stranger's path is open; otherwise part of it is unknown, or the source may be KMS's."""
     reaches: tuple[tuple[str, int], ...]
     """The pairs of HSM id and port that the source can reach."""
     group_ids: tuple[str, ...]
@@ -497,10 +499,31 @@ def _summarize_access(
     if uncertainty and uncertainty.steps and not uncertainty.only_shows_details:  # that fix would open the path
         details = Command("net explain", cluster=SAME_CLUSTER, options={"--client": source.name})
         uncertainty = replace(uncertainty, fix=details, steps=())
+    kms_doubt = _kms_doubt(interfaces.get(source.name), groups)
     return AccessFound(
         source=source,
-        sure=bool(certain_pairs),
+        sure=bool(certain_pairs) and kms_doubt is None,
         reaches=tuple(dict.fromkeys((pair.hsm, pair.port) for pair in certain_pairs or pairs)),
         group_ids=tuple(groups),
-        why=uncertainty,
+        why=kms_doubt or uncertainty,
+    )
+
+
+def _kms_doubt(interface: Interface | None, hsm_group_ids: Collection[str]) -> NetFinding | None:
+    """Return the doubt about an interface that is in all but RequesterManaged like those of a key store.
+
+    KMS gives them the cluster's group and one of their own.
+    """
+    if interface is None or not interface.may_be_of_kms:
+        return None
+    group_ids = set(interface.group_ids or ())
+    own_ids = sorted(group_ids.difference(hsm_group_ids))
+    if len(own_ids) != 1 or group_ids.isdisjoint(hsm_group_ids):
+        return None
+    return make_finding(
+        FindingCode.KMS_INTERFACE_UNMARKED,
+        Direction.FORWARD,
+        "it looks like an interface of a KMS key store, but AWS does not mark it as one.",
+        evidence=(interface.id, *own_ids),
+        fix=f"if KMS has made {own_ids[0]}, register it: " + set_client(NAME, source=own_ids[0]),
     )

@@ -13,6 +13,7 @@ from hsmctl.base.findings import RuleSeverity
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.exposure import AccessFound, AccessSourceKind
+from hsmctl.net.rules.finding import FindingCode
 from hsmctl.net.rules.route import TargetKind
 from hsmctl.net.rules.security_group import SecurityGroup
 from hsmctl.posture.rules.account import SubnetSettings
@@ -58,6 +59,8 @@ def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Post
         if access.sure:
             says = f"{source} can reach {', '.join(dict.fromkeys(hsm for hsm, _ in access.reaches))}"
             yield broken(says, source, _closing_commands(access, network, facts.cluster.region))
+        elif access.why and access.why.code is FindingCode.KMS_INTERFACE_UNMARKED:
+            yield unknown(f"{source} may belong to a KMS key store, but AWS does not mark it as one", source)
         else:
             yield unknown(f"{source} may reach the HSMs; part of its path could not be checked", source)
     for gap in network.exposure.gaps:
