@@ -49,6 +49,7 @@ from hsmctl.host.rules.mtls import NO_CERTIFICATE
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.reported import connected_hsms
 from hsmctl.host.rules.serving import NotServed, hsm_addresses, judge_serving
+from hsmctl.host.rules.skipped_hosts import is_cut_short
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
@@ -214,8 +215,8 @@ class ClientChecks(Service):
         A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
         cluster, unless it is listed for this one.
 
-        What only the login cannot read is this machine's problem. A failed connection that the cluster explains is not
-        stored, and closes none of the host's errors.
+        What only the login cannot read is this machine's problem, and so is a test that was cut short. A failed
+        connection that the cluster explains is not stored. None of these closes an error of the host.
         """
         client_subject = Subject(Topic.CLIENT, host)
         addresses_subject = Subject(Topic.ADDRESSES, host)
@@ -227,7 +228,7 @@ class ClientChecks(Service):
                 error for error in errors if error.what != ClientAspect.CONNECTION
             ]  # it only follows from the other
         failures = [f"client {host}: {finding.says}" for finding in errors]
-        own_sentences = [f"client {host}: {error.says}" for error in errors if error.is_of_login]
+        own_sentences = [f"client {host}: {error.says}" for error in errors if error.is_of_observer]
         sentences = {client_subject: failures}
         is_untested = partial(is_untried_start, findings)
         if any(finding.is_of_cluster for finding in findings):
@@ -327,7 +328,8 @@ class ClientChecks(Service):
         if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
             return *findings, connection
         reported = _with_certificate_fault(findings)
-        may_be_rejected = not (is_connected or connection.is_of_cluster or _unusable_pair(findings))
+        is_explained = connection.is_of_cluster or connection.is_of_observer or _unusable_pair(findings)
+        may_be_rejected = not (is_connected or is_explained)
         read = partial(self._certificate_findings, cluster, state, may_be_rejected=may_be_rejected)
         try:
             rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
@@ -433,7 +435,9 @@ class ClientChecks(Service):
             if isinstance(error, NotServed):
                 return finding(level=FindingLevel.BAD, says=f"not tried: {error.why}", fix=fix)
             why = _unusable_pair(findings) or error.why or str(error)  # cloudhsm-cli itself blames the HSM
-            return finding(level=FindingLevel.BAD, says=f"cloudhsm-cli cannot connect: {why}", fix=fix)
+            is_own = is_cut_short(error, has_time_left=self.clock.monotonic() < deadline)
+            says = f"cloudhsm-cli cannot connect: {why}"
+            return finding(level=FindingLevel.BAD, says=says, fix=fix, is_of_observer=is_own)
         if has_tunnel and connected:
             return finding(level=FindingLevel.OK, says=f"connected to {pluralize(connected, 'HSM')} through the tunnel")
         says = f"connected to {connected_hsms(connected, len(cluster.active_hsms))}"

@@ -8,7 +8,7 @@ from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command, OptionValue
-from hsmctl.base.errors import DeviceError, HsmctlError, TimedOut, Unreachable
+from hsmctl.base.errors import DeviceError, HsmctlError, Unreachable
 from hsmctl.base.fanout import run_within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.settings.tokens import is_cloudhsm_library
@@ -26,14 +26,14 @@ from hsmctl.host.rules.client_check import (
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing
-from hsmctl.host.rules.skipped_hosts import HostDown
+from hsmctl.host.rules.skipped_hosts import is_cut_short
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.library_setup import UnknownSlot
 from hsmctl.token.rules.replica import Replica
 
-_NOT_THE_LIBRARY = (HostDown, LibraryNotFound, NotServing, UnknownSlot, Unprepared)
+_NOT_THE_LIBRARY = (LibraryNotFound, NotServing, UnknownSlot, Unprepared)
 """The errors that come before the library is started, or that concern only hsmctl."""
 
 
@@ -88,8 +88,8 @@ class LibraryStarts(Service):
         """Return whether the library refused, crashed or hung, as it would for an application's user too."""
         if isinstance(error, _NOT_THE_LIBRARY) or "ermission denied" in error.why:
             return False
-        if isinstance(error, TimedOut):
-            return self.clock.monotonic() < deadline  # otherwise it was only the command's time that ran out
+        if is_cut_short(error, has_time_left=self.clock.monotonic() < deadline):
+            return False
         return isinstance(error, DeviceError | Unreachable)
 
 

@@ -102,12 +102,12 @@ class MtlsGuard(Service):
         if not trust.problems:
             findings += checks.library_findings(cluster, state, findings, end_of_limit(self.clock))
         errors = [finding for finding in findings if finding.level is FindingLevel.BAD and finding.what in _TLS_ASPECTS]
-        errors = [error for error in errors if error.component not in trust.problems and not error.is_of_login]
+        errors = [error for error in errors if error.component not in trust.problems and not error.is_of_observer]
         return replace(
             trust,
             problems={**trust.problems, **{error.component: error.says for error in errors}},
             fix=errors[0].fix if errors and not trust.problems else "",
-            untested=next((finding.says for finding in findings if finding.is_untested or finding.is_of_login), ""),
+            untested=next((finding.says for finding in findings if finding.is_untested or finding.is_of_observer), ""),
         )
 
     def check_sources(self, cluster: Cluster) -> Precondition:

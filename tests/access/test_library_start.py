@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Denied, ExitCode, TimedOut, Unreachable
 from hsmctl.host.library_check import LibraryNotFound
 from hsmctl.host.rules.client_check import TlsPair
-from hsmctl.host.rules.skipped_hosts import HostDown
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
@@ -58,6 +58,7 @@ def test_a_library_that_does_not_start_fails_the_check(world, error):
         NO_PYTHON,
         LibraryNotFound("cannot load it", "app1 has no such file"),
         HostDown("app1", "the connection was lost"),
+        ConnectionLost("app1", "the connection has ended"),
         Denied("app1", "the SSH key was refused"),
         NotInitialized("could not use app1", "cloudhsm-pkcs11.log: Permission denied"),
     ],
@@ -125,12 +126,49 @@ def test_a_changing_cluster_explains_a_failed_connection(world, state, is_stored
     assert bool(unclosed_problems(memory.observations)) is is_stored
 
 
+def stored_owners(world):
+    memory = recall_if_readable(world.history, CLUSTER, world.clock.now())
+    return sorted(problem.finding.whose for problem in unclosed_problems(memory.observations))
+
+
+def end_connection_test(world, error, after_seconds):
+    def wait_and_fail(*_, **__):
+        world.clock.sleep(after_seconds)
+        raise error
+
+    world.consoles.open = wait_and_fail
+
+
+@pytest.mark.parametrize(
+    ("error", "seconds", "whose"),
+    [
+        (TimedOut("no answer", "timed out"), 190, Whose.OBSERVER),
+        (ConnectionLost("app1", "the connection has ended"), 0, Whose.OBSERVER),
+        (HostDown("app1", "no route"), 0, Whose.OBSERVER),
+        (TimedOut("no answer", "timed out after 150 s of silence"), 150, Whose.HOST),
+        (Unreachable("cloudhsm-cli", "HSM is disconnected"), 190, Whose.HOST),
+    ],
+    ids=["time is up", "connection lost", "host gone", "hangs", "fails late"],
+)
+def test_a_connection_test_that_was_cut_short_is_a_problem_of_this_machine(world, error, seconds, whose):
+    end_connection_test(world, error, seconds)
+    assert hsmctl(world, "client", "check", "app1", "--timeout", "200s").code == ExitCode.NO
+    assert stored_owners(world) == [whose]
+
+
+def test_a_connection_test_that_was_cut_short_closes_no_problem_of_the_host(world):
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    hsmctl(world, "client", "check", "app1")
+    end_connection_test(world, ConnectionLost("app1", "the connection has ended"), 0)
+    hsmctl(world, "client", "check", "app1")
+    assert stored_owners(world) == [Whose.HOST, Whose.OBSERVER]
+
+
 def test_a_configuration_that_the_login_needs_is_a_problem_of_this_machine(world):
     del world.tokens.errors["app1"]
     close_configuration(world, "cli")
     assert hsmctl(world, "client", "check", "app1").code == ExitCode.NO
-    memory = recall_if_readable(world.history, CLUSTER, world.clock.now())
-    assert [problem.finding.whose for problem in unclosed_problems(memory.observations)] == [Whose.OBSERVER]
+    assert stored_owners(world) == [Whose.OBSERVER]
 
 
 def test_only_the_cause_of_a_failed_start_is_reported(world):

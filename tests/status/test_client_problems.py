@@ -13,12 +13,13 @@ from support.world_faults import FAULTS, healthy
 
 from hsmctl.aws.cluster import Certificates, ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
-from hsmctl.base.errors import Unreachable
+from hsmctl.base.errors import Denied, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluster
 from hsmctl.host.rules.probe import LOCAL, ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.host.rules.serving import judge_serving
+from hsmctl.host.rules.skipped_hosts import ConnectionLost
 from hsmctl.net.rules.finding import Direction, FindingCode, make_finding
 from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.status.rules.client_findings import has_reached_all
@@ -78,6 +79,15 @@ def test_the_failures_of_a_client_are_one_problem_with_the_worst_sign():
     assert str(problem.remedy.fix) == f"hsmctl net probe {CLUSTER} --client app1"
     assert str(problems(probed(LOST, client=LOCAL))[0].remedy.fix) == f"hsmctl net probe {CLUSTER} --local"
     assert problems(probed(None))[0].hsms == (), "a silent host says nothing about an HSM"
+
+
+@pytest.mark.parametrize(
+    ("error", "is_private"), [(TimedOut, True), (ConnectionLost, True), (Denied, True), (Unreachable, False)]
+)
+def test_a_probe_that_this_machine_could_not_make_is_not_shared(error, is_private):
+    pair = ProbePair("app1", ProbeTarget(FIRST.hsm_id, FIRST.address, 2223))
+    (observation,) = probes_to_store([(pair, Failed(error("app1", "no answer")))], [], NOW)
+    assert observation.is_private is is_private
 
 
 def test_a_port_that_no_client_needs_is_no_problem():

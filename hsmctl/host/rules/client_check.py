@@ -275,8 +275,8 @@ class ClientFinding(Finding):
     """Whether it was not judged, because a running operation explains it. Its level is OK."""
     is_untested: bool = False
     """Whether it only notes what hsmctl could not test. Its level is OK, so that no exit code depends on it."""
-    is_of_login: bool = False
-    """Whether it is an error only because the login may not read a file of cloudhsm-cli. Another login may."""
+    is_of_observer: bool = False
+    """Whether it is an error of the machine that looked: its login may not read a file, or its test was cut short."""
     is_of_cluster: bool = False
     """Whether it is a failed connection that the cluster explains, which says nothing about the host."""
 
@@ -421,7 +421,7 @@ def _unreadable(
     if component.name != "cli":
         return untested(state.host, component.name, what, question, why)
     return ClientFinding(
-        host=state.host, component="cli", what=what, level=FindingLevel.BAD, says=why, fix=fix, is_of_login=True
+        host=state.host, component="cli", what=what, level=FindingLevel.BAD, says=why, fix=fix, is_of_observer=True
     )
 
 

@@ -37,6 +37,14 @@ class Overtaken(TimedOut):
     """A host was still silent when another had connected. It may only be slow."""
 
 
+def is_cut_short(error: HsmctlError, *, has_time_left: bool) -> bool:
+    """Return whether a test on a host ended with the connection to it, or with the command's time.
+
+    That says nothing about the host. A program that stays silent while time is left has hung.
+    """
+    return isinstance(error, HostDown | ConnectionLost) or (isinstance(error, TimedOut) and not has_time_left)
+
+
 def skipped_host(
     name: str, cluster_id: str, error: HsmctlError, *, serves: bool, has_other_hosts: bool
 ) -> SkippedHost | None:

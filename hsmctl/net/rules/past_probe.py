@@ -12,15 +12,17 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
-from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.errors import Denied, TimedOut, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
-from hsmctl.host.rules.skipped_hosts import HostDown
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, Whose, sentence_finding
 from hsmctl.state.rules.open_problems import unclosed_problems
 
+_OWN_FAILURES = (ConnectionLost, Denied, TimedOut, UsageError)
+"""The errors that kept this machine from making a probe, and say nothing about the host's paths."""
 _TLS_FAILURES = (ProbeAnswer.OPEN_TLS_UNTRUSTED, ProbeAnswer.OPEN_TLS_TIMED_OUT, ProbeAnswer.OPEN_NO_TLS)
 BY_CONNECTION = "cloudhsm-cli connected"
 """The stored `why` of a path that was not probed, but used by a successful connection."""
@@ -49,7 +51,7 @@ class PastProbe:
 
         Its scope is this one path, so it closes only earlier problems of that path. Unless the HSM was reachable, it
         has a finding, which opens a problem. A probe from this machine is marked private, because it says nothing about
-        a colleague's machine, and so is one that this machine was not allowed to make.
+        a colleague's machine, and so is one that this machine could not make.
         """
         details = {
             "client": self.client,
@@ -104,8 +106,8 @@ def probes_to_store(
             continue  # no path was tested, and the host may be stopped on purpose
         probe = _past_probe(pair, outcome, now)
         if pair.target.port == PORTS[0] and _supersedes(probe, earlier.get(probe.subject)):
-            is_refused = isinstance(outcome, Failed) and isinstance(outcome.error, Denied | UsageError)
-            yield probe.to_observation(Whose.OBSERVER if is_refused else Whose.HOST)
+            is_own = isinstance(outcome, Failed) and isinstance(outcome.error, _OWN_FAILURES)
+            yield probe.to_observation(Whose.OBSERVER if is_own else Whose.HOST)
 
 
 def connections_to_store(client: str, addresses: Mapping[str, str], now: datetime) -> list[Observation]:
