@@ -64,7 +64,7 @@ async def test_what_blocks_is_named_with_what_mends_it_and_the_fix_is_copied() -
         await stage.sees_line("× app1", "same VPC")
         await stage.sees_line("Security group", "× no inbound rule")
         await stage.sees_line("Client", "✓ to port 2223", "– not reached")
-        await stage.sees_line(" Next ", "aws ec2")
+        await stage.sees_line(" Fix ", "aws ec2")
         await stage.press("f")
         assert stage.app.clipboard.startswith("aws ")
 
@@ -91,13 +91,15 @@ async def test_the_worst_way_is_drawn_first_and_the_others_follow() -> None:
         await stage.sees("Path app1 → hsm-1", "›✓ allowed")
 
 
-async def test_a_fix_says_that_more_follow_and_an_allowed_path_offers_none() -> None:
+async def test_all_commands_are_copied_and_an_allowed_path_offers_none() -> None:
     _, connection, _ = prepared("closed-acl-in-one-subnet")
     async with staged(connection) as stage:
         await stage.press("n")
-        await stage.sees("Cause and fix 1 of 6", "Copy fix")
+        await stage.sees("Cause and fix for app1", "Show and copy all 6 commands", "Copy fix")
+        assert "more line" not in stage.text
         await stage.press("f")
-        await stage.sees("5 more to follow", *stage.app.clipboard.split())
+        await stage.sees("Next step", *stage.app.clipboard.splitlines()[0].split())
+        assert [line.split()[2] for line in stage.app.clipboard.splitlines()] == ["create-network-acl-entry"] * 6
         await stage.press("escape", "h", "h")
         await stage.sees("Path app1 → hsm-1")
         assert "Copy fix" not in stage.text
@@ -113,7 +115,7 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         await stage.press("1")
         calls = world.network.calls
         await stage.press("f", "f")
-        assert "--egress" in stage.app.clipboard
+        assert "--egress" in stage.app.clipboard.splitlines()[0]
         assert world.network.calls == calls
         outbound = {"RuleNumber": 1, "Egress": True, "RuleAction": "allow", "Protocol": "-1", "CidrBlock": "0.0.0.0/0"}
         row(document, "NetworkAcls", "acl-h")["Entries"].append(outbound)
@@ -124,6 +126,7 @@ async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> 
         screen = stage.app.current_screen
         await stage.until(lambda: screen.pair and screen.pair.primary.code == "NACL_FWD_INGRESS_DENY", "the new cause")
         await stage.press("f")
+        assert "--egress" not in stage.app.clipboard
         assert "--ingress" in stage.app.clipboard
 
 
@@ -164,7 +167,7 @@ async def test_a_small_screen_keeps_the_failed_hop_and_the_fix() -> None:
     async with staged(connection) as stage:
         await stage.press("n")
         await stage.sees_line("Transit gateway", "×")
-        await stage.sees("other hops", "az not attached", " Next ")
+        await stage.sees("other hops", "az not attached", " Fix ")
 
 
 @pytest.mark.parametrize("key", ["f", "enter"])

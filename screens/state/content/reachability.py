@@ -15,17 +15,19 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from hsmctl.base.command import begins_with_aws
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.host.rules.probe import ProbeResult
 from hsmctl.net.links import Histories
-from hsmctl.net.rules.finding import FindingCode, NetVerdict, PairResult
+from hsmctl.net.rules.finding import FindingCode, NetFinding, NetVerdict, PairResult
 from hsmctl.net.rules.links import Link, LinkState
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.net.rules.probe_verdict import Agreement, Combined, combine_verdicts, judge_probe
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.status.rules.facts import ClientReach
+from hsmctl.status.rules.problem import Problem
 
 Answer = ProbeResult | HsmctlError
 """The probe's result for an HSM, or why a client host could not try."""
@@ -76,6 +78,10 @@ class Reachability:
     """A caution and hsmctl's own command for each client that the cluster's security group does not allow."""
     past_tests: Mapping[tuple[str, str], PastProbe] = field(default_factory=dict)
     """The stored results of earlier probes, by client name and HSM."""
+    hsm_problems: Mapping[str, Problem] = field(default_factory=dict)
+    """The worst problem of each HSM's own state or health, by its id."""
+    is_lab: bool = False
+    """Whether the AWS CLI must be pointed at the lab before a fix is run."""
 
     def client_name(self, pair: PairResult) -> str:
         """Return the configured name of the pair's client."""
@@ -102,8 +108,13 @@ class Reachability:
         return rank(self.mark(self.worst(paths))), -self.problem_count(paths), paths.name
 
     def worst(self, paths: PathsOfClient) -> PairResult:
-        """Return the path with the worst result."""
-        return min(paths.pairs.values(), key=lambda pair: rank(self.mark(pair)))
+        """Return the path with the worst result; of equal ones, that to the HSM with the worst problem."""
+
+        def severity(pair: PairResult) -> tuple[int, int]:
+            problem = self.hsm_problems.get(pair.hsm)
+            return rank(self.mark(pair)), rank(problem.mark) if problem else len(Mark)
+
+        return min(paths.pairs.values(), key=severity)
 
     def shown_path(self, paths: PathsOfClient, hsm_id: str) -> PairResult:
         """Return the path to the chosen HSM; the worst one if none is chosen."""
@@ -113,19 +124,35 @@ class Reachability:
         """Count the HSMs to which this client's path is not known to be open."""
         return sum(self.mark(pair) not in (Mark.REPORTED, Mark.PROVED) for pair in paths.pairs.values())
 
-    @property
-    def fixes(self) -> Sequence[str]:
-        """Return the different fixes that the paths need, those of the worst client first."""
-        pairs = [pair for paths in self.client_paths for pair in paths.pairs.values()]
-        findings = [finding for pair in pairs for finding in (pair.primary, *pair.findings) if finding]
-        # A finding `decides` if it blocks or degrades the path, or leaves it unknown.
-        return tuple(dict.fromkeys(finding.fix for finding in findings if finding.decides and finding.fix))
+    def causes(self, pair: PairResult) -> Sequence[NetFinding]:
+        """Return a path's causes, and then those of its client's other paths that need another fix.
 
-    def more_fixes(self, fix: str) -> str:
-        """Say how many fixes are needed besides this one; empty if none."""
-        if fix in self.fixes and (others := set(self.fixes) - {fix}):
-            return f"Apply it, then press r: {len(others)} more to follow"
-        return ""
+        An open path has none.
+        """
+        if pair.primary is None:
+            return ()
+        causes = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
+        fixes = {finding.fix for finding in causes}
+        for finding in (finding for path in self.pairs if path.client == pair.client for finding in path.causes):
+            if finding.fix not in fixes:
+                fixes.add(finding.fix)
+                causes.append(finding)
+        return causes
+
+    def to_copy(self, pair: PairResult) -> Sequence[NetFinding]:
+        """Return the causes whose AWS CLI commands are copied together: all repairs, or else the path's next step.
+
+        There are none if hsmctl has a step of its own for the path.
+        """
+        _, own_command = self.admission(pair)
+        if pair.primary is None or own_command or self.due_link_advice(pair):
+            return ()
+        repairs: dict[str, NetFinding] = {}
+        for finding in filter(is_repair, self.causes(pair)):
+            repairs.setdefault(finding.fix, finding)  # AWS refuses most commands the second time
+        if repairs:
+            return tuple(repairs.values())
+        return (pair.primary,) if begins_with_aws(pair.primary.fix) else ()
 
     def answer(self, pair: PairResult) -> Answer | None:
         """Return the probe's result for this path; None if it was not probed."""
@@ -232,6 +259,11 @@ def failed_paths(answers: Answers) -> set[tuple[str, str]]:
     """Return the client name and HSM of each probe that has tried its HSM and not reached it."""
     results = {path: judge_probe(answer) for path, answer in answers.items() if isinstance(answer, ProbeResult)}
     return {path for path, result in results.items() if result and result[0] is not NetVerdict.REACHABLE}
+
+
+def is_repair(finding: NetFinding) -> bool:
+    """Return whether a finding's fix is a command of the AWS CLI that changes the network."""
+    return bool(finding.steps) and not finding.only_shows_details
 
 
 def lacks_admission(pair: PairResult) -> bool:

@@ -13,6 +13,7 @@ from functools import partial
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import UsageError
 from hsmctl.base.evidence import Ok
+from hsmctl.base.settings import ContextKind
 from hsmctl.connection import Connection
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
@@ -77,6 +78,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
         links=links,
         link_advice=for_shell(advice_on_links(inquiry, pairs, names_by_source, collection.doubts), connection.context),
         histories=connection.use(LinkHistories).read(links, inquiry.snapshot.accounts),
+        is_lab=connection.context.kind is ContextKind.LAB,
     )
 
 

@@ -1,28 +1,22 @@
-"""Draws the network path from one client to one HSM, and the cause and fix if it is blocked."""
+"""Draws the network path from one client to one HSM, hop by hop."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from functools import lru_cache
 from typing import NamedTuple
 
 from textual.geometry import Size
 
-from hsmctl.base.command import begins_with_aws
-from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import instant, join_first_names, pluralize
-from hsmctl.host.rules.probe import ProbeResult
+from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.acl import denying_rule
-from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetFinding, NetPath, NetVerdict, PairResult
-from hsmctl.net.rules.probe_verdict import Agreement
-from hsmctl.screens.state.content.reachability import PathsOfClient, Reachability
+from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetPath, NetVerdict, PairResult
+from hsmctl.screens.state.content.reachability import Reachability
 from hsmctl.screens.state.facts.mark_rank import rank
-from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.widgets.column import fit_spans, share_room, wrap_text
-from hsmctl.screens.widgets.detail import heading
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.column import fit_spans, share_room
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.tinted import tinted
 
 _HOPS = {
@@ -61,10 +55,6 @@ _FAULT_TEXTS = {
     FindingCode.CROSS_ACCOUNT_OPAQUE: "in another account",
 }
 """Texts for the finding codes that would read badly if derived from the code's name."""
-_MAX_HEIGHT_WITHOUT_COPY_HINT = 8
-"""Up to this height of the pane, only the footer names the key that copies the fix."""
-_MARGIN = 8
-"""Width of the labels Cause, Fix and Test."""
 
 
 class HopLine(NamedTuple):
@@ -188,12 +178,12 @@ def _cells(reachability: Reachability, pair: PairResult, line: HopLine) -> Seque
         reply_cell = (sign(Mark.REPORTED), (" stateful", TextRole.PLAIN))
     else:
         reply_cell = _direction_cell(line.reply, pair.reply, pair, reply)
-    return (
-        ((_HOPS[kind][0], kind_role),),
-        ((name.replace("|", ", "), TextRole.MUTED),),
-        _direction_cell(line.request, pair.forward, pair, request),
-        reply_cell,
-    )
+    request_cell = _direction_cell(line.request, pair.forward, pair, request)
+    if kind in _ENDPOINTS and pair.primary is None and (problem := reachability.hsm_problems.get(pair.hsm)):
+        reply_cell = sign(Mark.UNPROVEN), (" not known", TextRole.MUTED)
+        if kind is HopKind.HSM:
+            request_cell = sign(problem.mark), (f" {problem.brief}", role(problem.mark))
+    return ((_HOPS[kind][0], kind_role),), ((name.replace("|", ", "), TextRole.MUTED),), request_cell, reply_cell
 
 
 def _direction_cell(hop: Hop | None, path: NetPath, pair: PairResult, passed: str) -> Spans:
@@ -245,147 +235,3 @@ def _fault_text(hop: Hop, pair: PairResult) -> str:
         if finding.code is code and (number := denying_rule(finding, hop.id)):
             return f"rule {number} {words}"
     return words
-
-
-def cause_lines(reachability: Reachability, paths: PathsOfClient, pair: PairResult, room: Size) -> list[Spans]:
-    """Return the causes of a blocked path with their fixes, the result of the connection test, and notes.
-
-    Args:
-        paths: The paths from the same client to all HSMs.
-    """
-    blocks: list[Sequence[Spans]] = []
-    are_links_due = bool(reachability.due_link_advice(pair))
-    has_copy_hint = room.height > _MAX_HEIGHT_WITHOUT_COPY_HINT and not are_links_due
-    causes = sorted(pair.causes, key=lambda finding: finding is not pair.primary)
-    for finding in causes:
-        blocks.append(_labelled_lines("Cause", _sentence(finding), TextRole.STRONG, room.width))
-        caution, command = reachability.admission(pair) if finding is pair.primary else ("", "")
-        blocks.append(_labelled_lines("Note", caution, TextRole.WARN, room.width))
-        blocks.append(_fix_lines(command or finding.fix, room.width))
-        if command:
-            blocks.append(_fix_lines(finding.fix, room.width, "In AWS"))
-        elif finding is pair.primary and begins_with_aws(finding.fix) and has_copy_hint:
-            blocks.append(
-                [
-                    (
-                        (" " * _MARGIN, TextRole.PLAIN),
-                        *keycap("f", "Copy"),
-                        (_fix_coverage_text(paths, pair), TextRole.MUTED),
-                    )
-                ]
-            )
-    if link_advice := reachability.link_advice.get(pair.client):
-        position = 0 if are_links_due else len(blocks)
-        blocks.insert(position, _labelled_lines("Links", link_advice, TextRole.PLAIN, room.width))
-    untested_text = "Not tested. c connects from the client hosts, which also shows firewalls that AWS cannot see."
-    test_result = _test_result_text(reachability, pair)
-    if test_result or not causes:
-        blocks.append(_labelled_lines("Test", test_result or untested_text, TextRole.PLAIN, room.width))
-    blocks += (
-        _labelled_lines("Note", _sentence(finding), TextRole.PLAIN, room.width)
-        for finding in pair.findings
-        if not finding.decides
-    )
-    for other in _other_causes(paths, pair):
-        block = list(_other_cause_lines(other, room.width))
-        if sum(len(earlier) + 1 for earlier in blocks) + len(block) > room.height:
-            break
-        blocks.append(block)
-    room_for_blank_lines = sum(len(block) + 1 for block in blocks) <= room.height + 1
-    lines: list[Spans] = []
-    for part in filter(None, blocks):
-        if lines and room_for_blank_lines:
-            lines.append(())
-        lines += part
-    return lines
-
-
-def _other_causes(paths: PathsOfClient, pair: PairResult) -> Iterable[Sequence[PairResult]]:
-    """Group the client's failing paths that need another fix than this one."""
-    groups: dict[str, list[PairResult]] = {}
-    for other in paths.pairs.values():
-        if other.primary and not (pair.primary and pair.primary.fix == other.primary.fix):
-            groups.setdefault(other.primary.fix, []).append(other)
-    return groups.values()
-
-
-def _other_cause_lines(pairs: Sequence[PairResult], width: int) -> Iterator[Spans]:
-    if finding := pairs[0].primary:
-        yield heading(f"Path to {join_first_names([pair.hsm for pair in pairs], 3)}")
-        yield from _labelled_lines("Cause", _sentence(finding), TextRole.PLAIN, width)
-        yield from _fix_lines(finding.fix, width)
-
-
-def _test_result_text(reachability: Reachability, pair: PairResult) -> str:
-    """Return the result of the connection test and what follows from it; empty if there was none.
-
-    `answer` is the result or the error of a probe that this screen ran, and `combined` compares that result with the
-    analysis of the configuration. Without either, the stored result of an earlier probe is used.
-    """
-    answer = reachability.answer(pair)
-    combined = reachability.combined_result(pair)
-    if isinstance(answer, HsmctlError):
-        return f"Could not test: {answer}"
-    if answer and combined and combined.agreement is Agreement.AGREES and combined.verdict.value == pair.verdict.value:
-        return f"{capital(probe_words(reachability, pair))}, as the configuration predicts."
-    if combined:
-        return capital(combined.sentence)
-    if test := reachability.past_test(pair):
-        return f"The last test, at {instant(test.at)}, {probe_words(reachability, pair)}: {test.why}"
-    return ""
-
-
-def probe_words(reachability: Reachability, pair: PairResult) -> str:
-    """Return the result of the connection test in a few words, such as "connected in 1.2 ms"."""
-    probe = reachability.answer(pair)
-    if probe is None and (test := reachability.past_test(pair)):
-        return "passed" if test.verdict is NetVerdict.REACHABLE else "failed"
-    if not isinstance(probe, ProbeResult):
-        return "could not test" if probe else "not tested"
-    if reachability.mark(pair) is Mark.PROVED:
-        result_text = "connected"
-    else:
-        result_text = probe.answer.replace("_", " ").replace("tls", "TLS")
-    if probe.p50:
-        return f"{result_text} in {probe.p50 * 1000:.1f} ms"
-    return result_text
-
-
-def _fix_coverage_text(paths: PathsOfClient, pair: PairResult) -> str:
-    """Say how many of the client's paths have the same fix."""
-    fixes = [other.primary.fix for other in paths.pairs.values() if other.primary]
-    if pair.primary:
-        with_same_fix = fixes.count(pair.primary.fix)
-    else:
-        with_same_fix = 0
-    others = "; h shows the next" if with_same_fix < len(fixes) else ""
-    return f"For {with_same_fix} of {pluralize(len(fixes), 'failing path')}{others}. hsmctl does not run it."
-
-
-def _sentence(finding: NetFinding) -> str:
-    ranges = ""
-    if finding.ranges:
-        ranges = f" This concerns {', '.join(finding.ranges)}."
-    return capital(finding.sentence) + ranges
-
-
-def _labelled_lines(label: str, text: str, text_role: TextRole, width: int) -> list[Spans]:
-    lines: list[Spans] = []
-    for line in wrap_text(text, max(20, width - _MARGIN)):
-        lines.append(((f" {label:<{_MARGIN - 1}}", TextRole.MUTED), (line, text_role)))
-        label = ""
-    return lines
-
-
-def _fix_lines(fix: str, width: int, title: str = "Next") -> list[Spans]:
-    """Return the lines of a fix. A wrapped AWS CLI command gets backslashes, so that it can be pasted into a shell."""
-    if not begins_with_aws(fix):
-        return _labelled_lines(title, fix, TextRole.ACCENT, width)
-    lines = _labelled_lines(title, fix, TextRole.ACCENT, width - 2)
-    is_in_quotes = False
-    for index, (label, (text, text_role)) in enumerate(lines[:-1]):
-        if text.count("'") % 2:
-            is_in_quotes = not is_in_quotes
-        if not is_in_quotes:  # inside quotes, a backslash would become part of the value
-            lines[index] = label, (f"{text} \\", text_role)
-    return tinted(lines, TextRole.ACCENT)

@@ -23,16 +23,16 @@ from textual.geometry import Size
 from textual.worker import Worker, WorkerCancelled
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import begins_with_aws, commands_in
+from hsmctl.base.command import commands_in
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import list_names, pluralize, shorten
+from hsmctl.base.text_format import join_first_names, list_names, shorten
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.host.rules.probe import probe_targets
 from hsmctl.net.probe import NetProbes
-from hsmctl.net.rules.finding import NetVerdict, PairResult
+from hsmctl.net.rules.finding import NetFinding, NetVerdict, PairResult
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
 from hsmctl.screens.frame.data_screen import Description
@@ -41,31 +41,32 @@ from hsmctl.screens.state.background.background_threads import stream
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import CLIENT, CLIENTS, DESCRIBE, FIX, NEXT_HSM, PROBE, SHELL
 from hsmctl.screens.state.commands.shared_forms import ADD_CLIENT, COLLECT, EXPOSURE, LINKS
-from hsmctl.screens.state.content.reachability import Answers, PathsOfClient, Reachability, failed_paths
+from hsmctl.screens.state.content.reachability import Answers, PathsOfClient, Reachability, failed_paths, is_repair
 from hsmctl.screens.state.content.read_network import parse_typed_client, read_paths
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
-from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.signs import (
+    NO_FINDING,
     client_subject,
     deciding_problem,
     hsm_health_subject,
-    hsm_subject,
     sign_of,
 )
 from hsmctl.screens.state.words.hints import error_text
-from hsmctl.screens.views.net.links import link_lines
-from hsmctl.screens.views.net.path import cause_lines, hop_lines, path_lines, probe_words
+from hsmctl.screens.state.words.shell_commands import for_shell
+from hsmctl.screens.views.net.cause import cause_lines, command_lines
+from hsmctl.screens.views.net.panels import ALL_LINES, PathPanels, Selection
+from hsmctl.screens.views.net.path import path_lines
 from hsmctl.screens.widgets.banner import verdict_lines
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import TableColumn, fit_spans, wrap_spans
-from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.facts import error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sign
-from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
+from hsmctl.screens.widgets.window import TextWindow
 from hsmctl.status.rules.client_findings import last_probes
-from hsmctl.status.rules.problem import Cause
+from hsmctl.status.rules.problem import Cause, Problem
 
 _PITCHES = (18, 14, 12, 3, 2)
 """The possible widths of an HSM's cell, widest first. If none fits, the width is 1."""
@@ -73,8 +74,6 @@ _MIN_PITCH_FOR_NAMES = 12
 """From this width on, a column has the HSM's id and a word beside each sign."""
 _LINK_WIDTH = 16
 _PORT_WIDTH = 9
-_MAX_LINKS = 6
-"""The most rows in the Links panel. The details window lists all links."""
 
 
 def client_columns(
@@ -108,17 +107,12 @@ def client_columns(
         ),
         TableColumn(heading=("CONNECTS THROUGH",), text=_link_name, role=TextRole.MUTED, width=_LINK_WIDTH),
         *ports,
-        *(_zone_column(reachability, known_problems, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
+        *(_zone_column(reachability, zone, hsms, chosen_hsm, pitch) for zone, hsms in groups),
     )
 
 
 def _zone_column(
-    reachability: Reachability,
-    known_problems: KnownProblems,
-    zone: str,
-    hsms: Sequence[str],
-    chosen_hsm: str,
-    pitch: int,
+    reachability: Reachability, zone: str, hsms: Sequence[str], chosen_hsm: str, pitch: int
 ) -> TableColumn[PathsOfClient]:
     """Return the column for the HSMs of one zone."""
     width = pitch * len(hsms)
@@ -132,7 +126,7 @@ def _zone_column(
         return " ".join(_search_text(reachability, paths.pairs[hsm]) for hsm in hsms if hsm in paths.pairs)
 
     def draw(paths: PathsOfClient) -> Spans:
-        cells = (_cell(reachability, known_problems, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
+        cells = (_cell(reachability, paths.pairs.get(hsm), chosen_hsm, pitch) for hsm in hsms)
         return tuple(span for cell in cells for span in cell)
 
     def values_to_save(paths: PathsOfClient) -> dict[str, str]:
@@ -147,15 +141,13 @@ def _search_text(reachability: Reachability, pair: PairResult) -> str:
     return f"{reachability.word(pair)} {code}"
 
 
-def _cell(
-    reachability: Reachability, known_problems: KnownProblems, pair: PairResult | None, chosen_hsm: str, pitch: int
-) -> Iterator[Span]:
+def _cell(reachability: Reachability, pair: PairResult | None, chosen_hsm: str, pitch: int) -> Iterator[Span]:
     """Draw the result of a path; if the path is open, the HSM's own problem instead. An arrow marks the chosen HSM."""
     if pair is None:
         return fit_spans((), pitch)
     mark = reachability.mark(pair)
     result = reachability.word(pair)
-    problem = deciding_problem(hsm_health_subject(pair.hsm), known_problems, mark)
+    problem = reachability.hsm_problems.get(pair.hsm)
     if problem and mark.tone is Tone.GOOD:
         mark = problem.mark
         result = problem.brief
@@ -177,40 +169,9 @@ def _link_name(paths: PathsOfClient) -> str:
     return next((pair.link for pair in paths.pairs.values() if pair.link), "")
 
 
-def target_lines(
-    reachability: Reachability, known_problems: KnownProblems, paths: PathsOfClient, cluster: Cluster, room: Size
-) -> Iterator[Spans]:
-    """Show the client's path to each HSM with its address and its connection test, worst first."""
-    hsms = {hsm.hsm_id: hsm for hsm in cluster.hsms}
-    marks = {
-        hsm_id: sign_of(hsm_subject(hsm_id), known_problems, reachability.mark(pair))
-        for hsm_id, pair in paths.pairs.items()
-    }
-    pairs = sorted((pair for pair in paths.pairs.values() if pair.hsm in hsms), key=lambda pair: rank(marks[pair.hsm]))
-    if len(pairs) < room.height:
-        visible_pairs = pairs
-    else:
-        visible_pairs = pairs[: max(0, room.height - 2)]
-    if paths.family == 6:
-        addresses = {name: hsm.address6 or "" for name, hsm in hsms.items()}
-    else:
-        addresses = {name: hsm.address or "" for name, hsm in hsms.items()}
-    name_width = max(map(len, hsms), default=0)
-    address_width = max(7, *map(len, addresses.values()), 0)
-    yield ((f" {'HSM':<{name_width + 2}}  AZ  {'Address':<{address_width}}  Test", TextRole.MUTED),)
-    for pair in visible_pairs:
-        location = f"  {hsms[pair.hsm].zone[-2:]}  {addresses[pair.hsm]:<{address_width}}  ", TextRole.MUTED
-        test_role = TextRole.PLAIN if reachability.answer(pair) else TextRole.MUTED
-        test = probe_words(reachability, pair), test_role
-        yield SPACE, sign(marks[pair.hsm]), (f" {pair.hsm:<{name_width}}", TextRole.PLAIN), location, test
-    if hidden_pairs := pairs[len(visible_pairs) :]:
-        yield SPACE, sign(marks[hidden_pairs[0].hsm]), (f" {pluralize(len(hidden_pairs), 'more HSM')}", TextRole.MUTED)
-
-
 _EXPOSURE = EXPOSURE._replace(key="e")
 
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
-_NO_LINK: tuple[Spans, ...] = (((" No peering, VPN or Direct Connect on its known path.", TextRole.MUTED),),)
 _NO_CLIENT: tuple[Spans, ...] = (
     (("This context has no clients.", TextRole.STRONG),),
     (
@@ -257,16 +218,8 @@ class NetScreen(ClusterBaseScreen):
         self._shown_problems = KnownProblems()
         self._verdict: tuple[Mark, str, str] | None = None
         super().__init__(session, cluster, self.matrix)
-        self._path = TintedDetail()
-        self._targets = Detail()
         self.detail = TintedDetail(id="detail")
-        self._path_panel = Panel("Path", self._path, note="from the AWS configuration", id="path")
-        self._links = Detail()
-        self._links_panel = Panel("Links", self._links, id="links")
-        self._links_panel.display = False
-        self._cause_panel = Panel("Notes", self.detail, id="cause")
-        self._targets_panel = Panel("HSMs", self._targets, id="targets")
-        self._bottom_panels = Area(self._cause_panel, self._targets_panel, id="explained", classes="row rest")
+        self._panels = PathPanels(self.detail)
 
     @property
     def data_time(self) -> datetime | None:
@@ -286,7 +239,7 @@ class NetScreen(ClusterBaseScreen):
         """Return the fix for the shown path if it is blocked, else the next step of another kind of problem.
 
         If the cluster's security group does not allow the client, hsmctl's own command (`admission`) is preferred to
-        the AWS CLI command. The fix of another path is never offered.
+        the AWS CLI command. The fix of another client is never offered.
         """
         pair = self.pair
         if pair and (advice := self._reachability.due_link_advice(pair)):
@@ -294,10 +247,17 @@ class NetScreen(ClusterBaseScreen):
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
             return Fix.from_hint(command or pair.primary.fix)
-        problem = self.problem
+        problem = self._reachability.hsm_problems.get(pair.hsm) if pair else None
+        problem = problem or self.problem
         if problem and problem.cause is not Cause.PATH:
             return problem.next_step
         return NO_FIX
+
+    @property
+    def _to_copy(self) -> Sequence[NetFinding]:
+        """Return the causes whose AWS CLI commands `f` shows and copies."""
+        pair = self.pair
+        return self._reachability.to_copy(pair) if pair else ()
 
     @property
     def selected_id(self) -> str | None:
@@ -310,19 +270,22 @@ class NetScreen(ClusterBaseScreen):
         if not self._reachability.pairs:
             return ADD_CLIENT, CLIENTS, CLIENT, _EXPOSURE
         commands = []
-        if begins_with_aws(str(self.selected_fix)):
+        pair = self.pair
+        if any(map(is_repair, self._to_copy)):
             commands.append(FIX._replace(label="copy fix"))
-        elif self.selected_fix:
+        elif pair and pair.primary and is_repair(pair.primary):
             commands.append(FIX)
+        elif self.selected_fix:
+            commands.append(FIX._replace(label="next step"))
         commands += [PROBE, NEXT_HSM]
         if not self.has_class("-narrow"):
             commands.append(SHELL)
         return *commands, ADD_CLIENT, DESCRIBE, _EXPOSURE, CLIENTS
 
     def body(self) -> ComposeResult:
-        """Lay out the banner, the matrix, the selected client's links, the path, and its cause and fix."""
+        """Lay out the banner, the matrix, and the panels that explain the selected path."""
         self.list_panel.entitle("Clients and HSMs")
-        yield from (self.verdict, self.list_panel, self._links_panel, self._path_panel, self._bottom_panels)
+        yield from (self.verdict, self.list_panel, self._panels)
 
     def list_note(self, shown: int, total: int) -> str:
         """Count the rows only if they are filtered, or too many to be seen at once."""
@@ -337,20 +300,20 @@ class NetScreen(ClusterBaseScreen):
         self.read()
 
     def describe(self, width: int) -> Description | None:
-        """Describe the whole path with its links, its cause and its fix, or the error."""
-        pair = self.pair
-        room = Size(width, 100)
-        if pair is None:
+        """Describe the path's causes and fixes, all its hops, its links and its tests, or the error."""
+        selection = self._selection
+        room = Size(width, ALL_LINES)
+        if selection is None:
             if self._error:
                 return error_details(self._error, self.runnable)
             return None
-        title = f"Path {self._reachability.client_name(pair)} → {pair.hsm}"
-        lines = [*path_lines(self._reachability, pair, room), ()]
-        if links := self._link_lines(room):
-            lines += [*links, ()]
+        pair = selection.pair
+        title = f"Path {selection.paths.name} → {pair.hsm}"
         if pair.primary:
             title += f" · {pair.primary.code}"
-        return title, [*lines, *self._detail(room)]
+        path = path_lines(self._reachability, pair, room)
+        parts = self._detail(room), path, selection.link_lines(room), selection.test_lines(room)
+        return title, [line for part in parts if part for line in (*part, ())][:-1]
 
     def action_refresh(self) -> None:
         """Read the network again."""
@@ -393,20 +356,34 @@ class NetScreen(ClusterBaseScreen):
         """Open the fix of the shown path. If it has none, go to the client that has a problem."""
         problem = self.problem
         selected = self.matrix.current
-        if fix := self.selected_fix:
+        pair = self.pair
+        if pair and self._to_copy:
+            lines = command_lines(self._reachability, pair)
+            self.app.push_screen(TextWindow("Next step", lines, self._commands_text()))
+            self.action_copy_fix()
+        elif fix := self.selected_fix:
             action = step_action(fix)
             if not fix.shell_line:  # here the operator expects to paste a command
                 action = action._replace(copied="")
             if action.line == self.noun:  # this screen is open already, so the command's options matter
                 action = action._replace(line=form_line(commands_in(action.copied)[0]))
-            says = action.says or self._reachability.more_fixes(action.copied)
-            await open_fix(self, self.runner, action._replace(says=says))
+            await open_fix(self, self.runner, action)
         elif problem and selected and problem.client != selected.name:
             self.select_client(problem.client)
         elif self._read_at is None and self._activity:
             self.notify("The network is still being read")
         else:
             await super().action_fix()
+
+    def action_copy_fix(self) -> None:
+        """Copy all commands that repair the selected client's paths, or else its next step."""
+        if count := len(self._to_copy):
+            copy_text(self.app, self._commands_text(), shown_as=f"{count} commands" if count > 1 else "the command")
+        else:
+            super().action_copy_fix()
+
+    def _commands_text(self) -> str:
+        return "\n".join(finding.fix for finding in self._to_copy)
 
     def action_client(self, word: str = "") -> None:
         """Add a client to this screen only. `word` is an instance, network interface, IP address or range."""
@@ -519,6 +496,13 @@ class NetScreen(ClusterBaseScreen):
             return {}
         return {(probe.client, probe.hsm_id): probe for probe in last_probes(facts)}
 
+    def _hsm_problems(self) -> Iterator[tuple[str, Problem]]:
+        """Yield each HSM that has a problem of its own, with the worst one."""
+        known_problems = self.known_problems
+        for hsm_id in self._reachability.hsms:
+            if problem := deciding_problem(hsm_health_subject(hsm_id), known_problems, NO_FINDING):
+                yield hsm_id, for_shell(problem, self.session.connection.context, self.cluster.cluster_id)
+
     def on_resize(self) -> None:
         """Make the columns for the new width."""
         self._redraw_matrix()
@@ -529,8 +513,10 @@ class NetScreen(ClusterBaseScreen):
         self.update_header()
 
     def _redraw_matrix(self) -> None:
-        """Show the result. The panels get their height here, so that moving the cursor needs no layout."""
-        self._reachability = replace(self._reachability, past_tests=self._past_tests())
+        """Show the result."""
+        self._reachability = replace(
+            self._reachability, past_tests=self._past_tests(), hsm_problems=dict(self._hsm_problems())
+        )
         reachability = self._reachability
         size = self.app.size
         zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
@@ -541,27 +527,8 @@ class NetScreen(ClusterBaseScreen):
         columns = client_columns(reachability, self._shown_problems, zones, self._chosen_hsm, size.width - 2)
         self.matrix.show(reachability.client_paths, columns)
         self.set_class(not reachability.pairs, "-empty")
-        all_paths_good = all(reachability.mark(pair).tone is Tone.GOOD for pair in reachability.pairs)
-        tall = size.height >= 36
-        self.set_class(all_paths_good, "-quiet")
-        hops = max((len(hop_lines(pair.forward, pair.reply)) for pair in reachability.pairs), default=0)
-        link_count = min(_MAX_LINKS, max(map(len, reachability.links.values()), default=0))
-        self._links_panel.display = bool(link_count) and tall
-        self._links_panel.styles.height = link_count + 3
-        if self._links_panel.display:
-            max_height = (size.height - link_count - 3) // 2 - 3
-        elif tall:
-            max_height = size.height // 2 - 2
-        else:
-            max_height = size.height // 4 - 1
-        needs_room = bool(reachability.link_advice) or not all_paths_good
-        self._bottom_panels.display = bool(reachability.pairs) and (tall or needs_room)
-        if self._bottom_panels.display:
-            self._path_panel.styles.height = min(hops + 3, max_height)
-        else:
-            self._path_panel.styles.height = "1fr"
+        self._show_path()
         self.verdict.update()
-        self.update_header()
 
     def _verdict_lines(self, room: Size) -> list[Spans]:
         reachability = self._reachability
@@ -578,54 +545,32 @@ class NetScreen(ClusterBaseScreen):
             shown_note = f"{self._activity}…"
         else:
             shown_note = note
-        verdict = self.banner_verdict(self._verdict)
-        return [*verdict_lines(*verdict, room.width, shown_note), *summary]
+        mark, word, sentence = self.banner_verdict(self._verdict)
+        faulty = {hsm: problem for hsm, problem in reachability.hsm_problems.items() if problem.mark is Mark.BAD}
+        if faulty and mark.tone is Tone.GOOD:
+            mark = Mark.ATTENTION
+            word = "HSM fault"
+            faults = [f"{hsm}: {problem.brief}" for hsm, problem in faulty.items()]
+            sentence = join_first_names(faults, 2)
+        return [*verdict_lines(mark, word, sentence, room.width, shown_note), *summary]
+
+    @property
+    def _selection(self) -> Selection | None:
+        paths = self.matrix.current
+        pair = self.pair
+        if paths is None or pair is None:
+            return None
+        now = self.session.connection.clock.now()
+        return Selection(self._reachability, paths, pair, self.cluster, self.known_problems, now)
 
     @on(Table.Moved)
     def _show_path(self) -> None:
-        reachability = self._reachability
-        paths = self.matrix.current
-        pair = self.pair
-        if paths and pair:
-            self._path_panel.entitle(f"Path {paths.name} → {pair.hsm}")
-            self._path.draw(lambda room: path_lines(reachability, pair, room))
-        else:
-            self._path_panel.entitle("Path")
-            self._path.draw(lambda _: ())
-        self._links.draw(lambda room: self._link_lines(room) or _NO_LINK)
-        if paths:
-            self._links_panel.entitle(f"Links of {paths.name}")
-            self._targets_panel.entitle(f"From {paths.name}")
-            self._targets.draw(lambda room: target_lines(reachability, self.known_problems, paths, self.cluster, room))
-        else:
-            self._targets_panel.entitle("HSMs")
-            self._targets.draw(lambda _: ())
-        if pair and pair.primary:
-            self._cause_panel.entitle(_cause_title(reachability, pair.primary.fix))
-        else:
-            self._cause_panel.entitle("Notes")
+        self._panels.show(self._selection)
         self.update_header()
 
-    def _link_lines(self, room: Size) -> list[Spans]:
-        paths = self.matrix.current
-        if paths is None:
-            return []
-        links = self._reachability.links.get(paths.client, ())
-        return link_lines(links, self._reachability.histories, self.session.connection.clock.now(), room.width)
-
     def _detail(self, room: Size) -> list[Spans]:
-        paths = self.matrix.current
         pair = self.pair
-        if paths and pair:
-            return cause_lines(self._reachability, paths, pair, room)
-        return []
-
-
-def _cause_title(reachability: Reachability, fix: str) -> str:
-    fixes = reachability.fixes
-    if fix in fixes and len(fixes) > 1:
-        return f"Cause and fix {fixes.index(fix) + 1} of {len(fixes)}"
-    return "Cause and fix"
+        return cause_lines(self._reachability, pair, room) if pair else []
 
 
 def _path_verdicts(reachability: Reachability) -> Iterator[tuple[str, str, str]]:
