@@ -108,7 +108,7 @@ async def test_all_commands_are_copied_and_an_allowed_path_offers_none() -> None
 async def test_the_fix_of_a_new_problem_is_not_taken_from_an_older_reading() -> None:
     world, connection, document = prepared("closed-acl-in-one-subnet")
     async with staged(connection, start_on="overview", every=NEVER) as stage:
-        await stage.sees("network blocked")
+        await stage.sees("app1: blocked by a network ACL")
         assert stage.app.current_screen.table.select(stage.app.sessions.problems[0].identity)
         await stage.press("f")
         await stage.sees("denies outbound")

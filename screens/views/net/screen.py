@@ -236,7 +236,7 @@ class NetScreen(ClusterBaseScreen):
 
     @property
     def selected_fix(self) -> Fix:
-        """Return the fix for the shown path if it is blocked, else the next step of another kind of problem.
+        """Return the commands for the shown path if it is blocked, else the next step of another kind of problem.
 
         If the cluster's security group does not allow the client, hsmctl's own command (`admission`) is preferred to
         the AWS CLI command. The fix of another client is never offered.
@@ -244,6 +244,8 @@ class NetScreen(ClusterBaseScreen):
         pair = self.pair
         if pair and (advice := self._reachability.due_link_advice(pair)):
             return Fix(says=advice, title="Name the links")
+        if findings := self._to_copy:
+            return Fix(command="\n".join(finding.fix for finding in findings))
         if pair and pair.primary:
             _, command = self._reachability.admission(pair)
             return Fix.from_hint(command or pair.primary.fix)
@@ -359,7 +361,7 @@ class NetScreen(ClusterBaseScreen):
         pair = self.pair
         if pair and self._to_copy:
             lines = command_lines(self._reachability, pair)
-            self.app.push_screen(TextWindow("Next step", lines, self._commands_text()))
+            self.app.push_screen(TextWindow("Next step", lines, self.selected_fix.command))
             self.action_copy_fix()
         elif fix := self.selected_fix:
             action = step_action(fix)
@@ -378,12 +380,9 @@ class NetScreen(ClusterBaseScreen):
     def action_copy_fix(self) -> None:
         """Copy all commands that repair the selected client's paths, or else its next step."""
         if count := len(self._to_copy):
-            copy_text(self.app, self._commands_text(), shown_as=f"{count} commands" if count > 1 else "the command")
+            copy_text(self.app, self.selected_fix.command, shown_as=f"{count} commands" if count > 1 else "the command")
         else:
             super().action_copy_fix()
-
-    def _commands_text(self) -> str:
-        return "\n".join(finding.fix for finding in self._to_copy)
 
     def action_client(self, word: str = "") -> None:
         """Add a client to this screen only. `word` is an instance, network interface, IP address or range."""

@@ -141,8 +141,8 @@ class SyncScreen(ClusterOrTokenScreen):
         self._counts: Sequence[HsmCounts] = ()
         self._list_height = 0
         """The lines that the table needs, with its heading."""
-        self._height_in_repair = 0
-        """The lines above a repair. They include one for the HSM that will join, so that the steps stay in place."""
+        self._heights_in_repair: dict[Size, int] = {}
+        """The lines above a repair, by terminal size. One is for the HSM that will join, so that the steps stay put."""
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
         self._hsms = Detail()
         self._steps = TintedDetail(classes=HISTORY)
@@ -421,7 +421,6 @@ class SyncScreen(ClusterOrTokenScreen):
 
     def on_resize(self) -> None:
         """Fit the list to the new size."""
-        self._height_in_repair = 0
         self._rebuild_table()
 
     def _stored_findings(self) -> tuple[SyncFinding, ...]:
@@ -482,11 +481,10 @@ class SyncScreen(ClusterOrTokenScreen):
         if not (self.has_class("-narrow") or self.check.replicas):
             hsms_height = len(self._hsm_lines(Size(hsms_width - 3, half_height)))
         if self.has_class("-repair"):
-            if hsms_height > self._height_in_repair or not self._height_in_repair:
-                self._height_in_repair = max(6, hsms_height + 1)
-            height = self._height_in_repair
+            if hsms_height > self._heights_in_repair.get(size, -1):
+                self._heights_in_repair[size] = max(6, hsms_height + 1)
+            height = self._heights_in_repair[size]
         else:
-            self._height_in_repair = 0
             height = max(2, hsms_height, min(self._list_height, list_limit))
         self._top.styles.height = height + 2
 
