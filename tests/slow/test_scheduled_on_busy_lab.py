@@ -1,4 +1,4 @@
-"""The printed cron line, units, CronJob and CloudWatch alarms are quiet on a busy lab, and report four faults."""
+"""The printed cron line, units, CronJob and CloudWatch alarms report four faults of a lab, and nothing else."""
 
 import json
 import os
@@ -13,6 +13,7 @@ import pytest
 import yaml
 from support.forked_runs import data, hsmctl, shell
 from support.lab.rehearsal import rehearsal
+from support.screens.real_terminal import real_terminal
 from support.status.alarms import firing
 
 from hsmctl.base.manual_pages import manual_text
@@ -20,6 +21,8 @@ from hsmctl.base.manual_pages import manual_text
 pytestmark = pytest.mark.slow
 
 ANY_CODE = range(7)
+FIRST_METRICS_SECONDS = 330
+ALARM_ON_SCREEN = r"×|CRITICAL|WARNING|UNKNOWN|\d problem"
 MONITORS = {"cron", "unit", "publishing unit", "job", "CloudWatch"}
 
 
@@ -97,3 +100,26 @@ def test_quiet_when_healthy_and_an_alarm_for_each_fault(scale):
             assert reports.keys() == MONITORS, says
             assert "Level" in reports.pop("CloudWatch")
             assert all(says in report for report in reports.values()), reports
+
+
+def test_quiet_beside_an_open_ui_while_aws_replaces_every_hsm():
+    with rehearsal("--hsms 3 --seed-keys 2") as lab, real_terminal() as terminal:
+        lab.add_settings('count_only_users = ["batch_cu"]')
+        monitors = Monitors(lab)
+        assert monitors.reports() == {}
+        old_ids = set(data("hsm list", "[].hsm_id"))
+        terminal.environment |= {name: os.environ[name] for name in os.environ if name.startswith(("AWS_", "HSMCTL_"))}
+        terminal.environment["AWS_CONFIG_FILE"] = str(lab.folder / ".aws" / "config")
+        terminal.open("ui")
+        terminal.sees("HEALTHY")
+        hsmctl("lab fault inject hsm-maintenance")
+        replaced_at = time.monotonic()
+        while time.monotonic() - replaced_at < FIRST_METRICS_SECONDS:
+            assert monitors.reports() == {}
+            hsmctl("status")
+            assert not re.search(ALARM_ON_SCREEN, terminal.text), terminal.text
+            if old_ids.intersection(data("hsm list", "[].hsm_id")):
+                replaced_at = time.monotonic()
+            else:
+                time.sleep(30)
+        terminal.sees("HEALTHY")

@@ -33,6 +33,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
+from hsmctl.sync.rules.removing.last_counts import LastCounts
 
 MINUTE = timedelta(minutes=1)
 GOOD, FAULTY, _ = three_hsms().hsms
@@ -181,7 +182,7 @@ def due_for_failed_hsm(owner, count, *looks):
     return step.command
 
 
-def due_beside_key_store(extra_keys, purchase=BOUGHT):
+def due_beside_key_store(extra_keys, purchase=BOUGHT, notes=()):
     """The step after the replacement is verified, given the faulty HSM's extra keys of KMS in each minute."""
     beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
     minutes = [NOW - ago * MINUTE for ago in range(len(extra_keys), 0, -1)]
@@ -191,7 +192,7 @@ def due_beside_key_store(extra_keys, purchase=BOUGHT):
         cluster=replace(three_hsms(), hsms=(GOOD, FAULTY, NEW)),
         now=NOW,
         hold=HOLD,
-        observations=(beside, missing(holders=(GOOD, NEW), read=True)),
+        observations=(*notes, beside, missing(holders=(GOOD, NEW), read=True)),
         key_counts=counts,
         actions=EarlierActions(purchases=(purchase,)),
     )
@@ -212,6 +213,11 @@ def due_beside_key_store(extra_keys, purchase=BOUGHT):
 def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice):
     step = due_beside_key_store(extra_keys)
     assert advice in f"{step.says} {step.command}"
+
+
+def test_a_surplus_that_a_removal_has_noted_keeps_the_hsm_in_the_advice_too():
+    note = LastCounts(own_keys=39, extra_keys=1).observation(FAULTY.hsm_id, NOW - 40 * MINUTE)
+    assert f"Do not remove {FAULTY.hsm_id}" in due_beside_key_store([0] * 30, notes=(note,)).says
 
 
 @pytest.mark.parametrize("hsms", [(GOOD, FAULTY), (GOOD, FAULTY, NEW)], ids=["before the purchase", "after it"])
