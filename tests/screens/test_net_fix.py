@@ -15,6 +15,7 @@ from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.explain import explain, load
 from hsmctl.screens.state.content.reachability import Reachability
 from hsmctl.screens.views.net.cause import cause_lines
+from hsmctl.screens.views.net.path import path_lines
 
 SMALL_PANE = Size(77, 10)
 """The room for the cause at 80x24, below two clients."""
@@ -59,6 +60,13 @@ def test_the_repairs_of_another_client_are_not_copied():
     blocked = analysed("closed-acl-in-one-subnet").pairs
     others = tuple(replace(pair, client="other") for pair in analysed("peering-without-a-route").pairs)
     assert len(Reachability(pairs=blocked + others).to_copy(blocked[1])) == 6
+
+
+def test_a_dropped_reply_does_not_reach_the_client_at_any_reading():
+    for _ in range(2):
+        reachability = Reachability(pairs=explain(load(scenario("acl-without-replies"))).pairs)
+        _, client_row, *_ = path_lines(reachability, reachability.pairs[0], Size(120, 20))
+        assert "not reached" in "".join(text for text, _ in client_row)
 
 
 @pytest.mark.parametrize("is_lab", [True, False])

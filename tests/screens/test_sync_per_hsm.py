@@ -40,7 +40,7 @@ def drawn(findings, room, zones="abc", selected=None):
         for number, name in enumerate(IDS)
     ]
     lines = PerHsm(hsms, findings, selected, KnownProblems(), None).lines(Size(*room))
-    return ["".join(text for text, _ in line).rstrip() for line in lines]
+    return ["".join(text for text, _ in line) for line in lines]
 
 
 def with_32_hsms(world):
@@ -87,6 +87,12 @@ def test_the_selected_key_is_shown_if_not_all_fit():
 
 def test_a_key_with_another_value_gets_no_column():
     assert "kek" not in "\n".join(drawn([missing(cause="different")], (153, 23)))
+
+
+def test_an_hsm_that_may_lack_the_key_has_no_tick():
+    text = "\n".join(drawn([missing(holders=IDS[1:])], (153, 23)))
+    assert f"? {IDS[0]}" in text
+    assert f"✓ {IDS[1]}" in text
 
 
 def test_hsms_that_do_not_fit_are_counted():

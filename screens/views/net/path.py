@@ -205,7 +205,7 @@ def _direction_cell(hop: Hop | None, path: NetPath, pair: PairResult, passed: st
         return sign(mark), (f" {_fault_text(hop, pair)}", role(mark))
     if hop.kind in _ENDPOINTS and (path is pair.reply or hop.kind is HopKind.HSM):
         route = list(pair.forward.hops)
-        if hop is pair.reply.hops[-1]:
+        if hop.kind is HopKind.CLIENT:
             route += path.hops
         verdicts = {earlier.verdict for earlier in route}
         if NetVerdict.BLOCKED in verdicts:

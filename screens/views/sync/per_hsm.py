@@ -94,7 +94,7 @@ class PerHsm:
     def _grid(self, room: Size) -> list[Spans]:
         """Return every HSM under its zone, if need be with a shortened id; nothing if even that does not fit."""
         zone_sizes = list(Counter(hsm.zone for hsm in self._hsms).values())
-        grid_room = Size(room.width + _GAP, room.height - (2 if self._keys else 0))
+        grid_room = Size(room.width, room.height - (2 if self._keys else 0))
         first_column_width = _ANSWER_WIDTH if self._keys else self._count_width
         for name_width in (self._name_width, _SHORT_NAME_WIDTH):
             if count := column_count(zone_sizes, _SIGN_WIDTH + name_width + first_column_width + _GAP, grid_room):
@@ -185,15 +185,17 @@ class PerHsm:
         """Return the symbol for an HSM's counts.
 
         An HSM that a finding names (`suspected`) has failed, and one without a key count is unknown. A count below the
-        highest is only a warning.
+        highest is only a warning. Equal counts earn no tick while the HSM may be one that lacks a key.
         """
         if hsm.suspected:
             return Mark.BAD
         if hsm.keys is None:
             return Mark.UNREADABLE
-        if hsm.keys == self._most_keys and hsm.users in (None, self._most_users):
+        if hsm.keys != self._most_keys or hsm.users not in (None, self._most_users):
+            return Mark.ATTENTION
+        if all(hsm.hsm_id in key.holders for key in self._keys):
             return NO_FINDING
-        return Mark.ATTENTION
+        return Mark.UNPROVEN
 
 
 def _key_column(finding: SyncFinding, heading: str, width: int) -> _Column:

@@ -112,7 +112,7 @@ _CHECK_AGAIN = NextStep(
     due=True,
 )
 _LIST_WIDTH = 44
-"""The width of the list beside many HSMs."""
+"""The least width of the list beside many HSMs."""
 _KEEP_COPIES_CAUTION = "Do not delete any copy of the key, and do not recreate it."
 
 
@@ -475,7 +475,7 @@ class SyncScreen(ClusterOrTokenScreen):
             list_limit = half_height
         hsms_width = size.width * 11 // 20
         if len(self._counts) > MOST_IN_ONE_LIST:
-            hsms_width = size.width - _LIST_WIDTH
+            hsms_width = size.width - max(_LIST_WIDTH, size.width * 2 // 7)
         self._hsms_panel.styles.width = hsms_width
         hsms_height = 0
         if not (self.has_class("-narrow") or self.check.replicas):
