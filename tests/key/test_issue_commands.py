@@ -66,6 +66,7 @@ def test_a_request_cannot_make_itself_a_ca_and_its_common_name_becomes_a_host(wo
         ("issuing web.csr --path-length 1", ExitCode.USAGE, "only for CA"),
         ("issuing web.csr --policy-oid gold", ExitCode.USAGE, "not an OID"),
         ("issuing web.csr --policy-oid 1.2.3=cps", ExitCode.USAGE, "invalid URL"),
+        ("issuing web.csr --crl-url pki.test:80/ca.crl", ExitCode.USAGE, "invalid URL"),
         ("issuing web.csr --ocsp-url ocsp.test", ExitCode.USAGE, "invalid URL"),
         ("issuing web.csr --ca-cert root.pem", ExitCode.CONFLICT, "does not match issuing"),
         ("issuing web.csr --out root.pem", ExitCode.CONFLICT, "the file exists"),

@@ -39,7 +39,7 @@ def options_for(extension: x509.ExtensionType | None) -> set[str | None]:
             for policy in extension:
                 oid = policy.policy_identifier.dotted_string
                 qualifiers = policy.policy_qualifiers or ()
-                urls = [qualifier for qualifier in qualifiers if isinstance(qualifier, str) and is_uri(qualifier)]
+                urls = [qualifier for qualifier in qualifiers if isinstance(qualifier, str) and _is_url(qualifier)]
                 options.update(f"--policy-oid {shell_word(word)}" for word in [f"{oid}={url}" for url in urls] or [oid])
                 if len(urls) < len(qualifiers):
                     options.add(None)
@@ -55,8 +55,13 @@ def options_for(extension: x509.ExtensionType | None) -> set[str | None]:
     return options
 
 
+def _is_url(text: str) -> bool:
+    """Return whether a client could fetch it; in `host:80/ca.crl`, the host would pass for a scheme."""
+    return is_uri(text) and text.partition(":")[2].startswith("//")
+
+
 def _url_option(option: str, name: x509.GeneralName) -> str | None:
-    if isinstance(name, x509.UniformResourceIdentifier) and is_uri(name.value):
+    if isinstance(name, x509.UniformResourceIdentifier) and _is_url(name.value):
         return f"{option} {shell_word(name.value)}"
     return None
 
@@ -78,7 +83,7 @@ def _oid(text: str) -> x509.ObjectIdentifier:
 
 def _urls(texts: Iterable[str]) -> Iterator[x509.UniformResourceIdentifier]:
     for text in dict.fromkeys(texts):
-        if not is_uri(text):
+        if not _is_url(text):
             why = "it needs a scheme, and only ASCII characters without blanks"
             raise UsageError(f"invalid URL {text}", why, "write it like http://pki.example.com/ca")
         yield x509.UniformResourceIdentifier(text)
