@@ -32,7 +32,6 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.commands.key_table import KeyRow, KeySharing, fingerprint_cell, key_row, key_rows, key_table
 from hsmctl.key.commands.token_options import TokenChoice, client_option, with_token_options
 from hsmctl.key.finding.listing import Keys
-from hsmctl.key.finding.sync_problems import KeyProblems
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import Reports, reports_of
 from hsmctl.key.rules.token_scope import token_scope
@@ -49,6 +48,7 @@ from hsmctl.token.rules.replica import Inventory, Replica
 
 if TYPE_CHECKING:
     from hsmctl.key.commands.key_filter import KeyFilter
+    from hsmctl.key.finding.sync_problems import KeyProblems
 
 _MOST_LISTED_TWICE = 500
 """The most keys that cloudhsm-cli lists unasked, for their key-references."""
@@ -311,12 +311,18 @@ def show_key(session: Session, choice: TokenChoice, key: str) -> int:
 def _open_problems(session: Session, replica: Replica, label: bytes, reference: str = "") -> tuple[str, ...]:
     """Return the open findings of earlier sync checks about the key with this label or key reference."""
     return _recall_or_warn(
-        session, lambda problems: problems.describe_problems(replica.known_cluster_id, label, reference)
+        session, replica, lambda problems: problems.describe_problems(replica.known_cluster_id, label, reference)
     )
 
 
-def _recall_or_warn(session: Session, read: Callable[[KeyProblems], tuple[str, ...]]) -> tuple[str, ...]:
+def _recall_or_warn(
+    session: Session, replica: Replica, read: Callable[[KeyProblems], tuple[str, ...]]
+) -> tuple[str, ...]:
     """Read what earlier checks found. An unreadable history is only a warning, so that keys are still shown."""
+    if not replica.known_cluster_id:
+        return ()
+    from hsmctl.key.finding.sync_problems import KeyProblems  # slow to import; a token does not need it
+
     try:
         return read(session.connection.use(KeyProblems))
     except (Unreachable, Conflict) as error:
@@ -533,7 +539,9 @@ def _missing_key_warnings(session: Session, listed: _UnfilteredListing) -> tuple
     cluster_id = listed.replica.known_cluster_id
     users = listed.scope.listed_by if listed.scope else (listed.inventory.user,)
     labels = _recall_or_warn(
-        session, lambda problems: problems.labels_missing_from_listing(cluster_id, users, listed.inventory.keys)
+        session,
+        listed.replica,
+        lambda problems: problems.labels_missing_from_listing(cluster_id, users, listed.inventory.keys),
     )
     if not labels:
         return ()

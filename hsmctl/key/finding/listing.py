@@ -9,7 +9,6 @@ from typing import TypeVar
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, DeviceError, Unreachable
-from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.token.io.agent_tokens import Token
@@ -53,6 +52,8 @@ class Keys(Service):
         def read(replica: Replica, token: Token) -> ReplicaListing:
             inventory = token.inventory(skip_unreadable=skip_unreadable)
             if any(key.identity.object_class is ObjectClass.CERTIFICATE for key in inventory.keys):
+                from hsmctl.cluster.certificate_notes import CertificateNotes  # slow to import
+
                 self.use(CertificateNotes).note_stored(replica, token, inventory.keys, is_whole=not inventory.gap)
             return ReplicaListing(replica=replica, inventory=inventory)
 
