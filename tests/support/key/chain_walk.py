@@ -88,7 +88,8 @@ class ChainWalk:
         if is_stored:
             self._do(f"rename 'pkcs11:object={key.name};type=cert' {other}")
         key.needs = _digests(chain)
-        self._do(f"cert import renewed.pem --key {key.name} --chain", pastes=False)  # it advises an id
+        takes_id = self._random.choice((True, False))  # the import advises one, and keys without it must work too
+        self._do(f"cert import renewed.pem --key {key.name} --chain", pastes=takes_id)
         if is_stored:
             self._do(f"delete 'pkcs11:object={other};type=cert'")
 
@@ -128,6 +129,14 @@ class ChainWalk:
         self._done["namesake"] += 1
 
     def _do(self, line: str, *, may_announce: bool = False, pastes: bool = True) -> None:
+        """Run a line, then each command that it prints, and each that those print."""
+        hints = _hints(self._run(line, may_announce=may_announce))
+        for hint in hints if pastes else ():  # it grows meanwhile
+            self._done["hint"] += 1
+            said = self._run(hint + (" --now test" if hint.startswith("delete") else ""), may_announce=False)
+            hints += (further for further in _hints(said) if further not in hints)
+
+    def _run(self, line: str, *, may_announce: bool) -> str:
         logging.getLogger(__name__).warning("key %s", line)
         ran = self._site.key(line)
         said = ran.out + ran.err
@@ -145,9 +154,7 @@ class ChainWalk:
             labels = {key.name, f"{key.name}-pub", *([""] if key.is_alias else [])}
             if key.name in line or any(row["label"] in labels for row in changed):
                 self._try_name(key, said, with_certificate="delete" in line)
-        for hint in _hints(said) if pastes else ():
-            self._done["hint"] += 1
-            self._do(hint + (" --now test" if hint.startswith("delete") else ""), pastes=False)
+        return said
 
     def _try_name(self, key: KeyInUse, said: str, *, with_certificate: bool) -> None:
         assert self._site.key(f"export {key.name}").out == key.public_pem, said
@@ -162,7 +169,8 @@ def _certificates(rows: list[dict]) -> dict[str, str]:
 
 
 def _hints(said: str) -> list[str]:
-    return list(dict.fromkeys(re.findall(r"hsmctl key ((?:delete|rename|set|copy) .*)", said)))
+    commands = re.findall(r"hsmctl key ((?:delete|rename|set|copy) .*)", said)
+    return list(dict.fromkeys(command.replace(" id=0x", " id=") for command in commands))
 
 
 def _digests(chain: list[x509.Certificate]) -> list[str]:
