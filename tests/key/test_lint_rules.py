@@ -95,6 +95,31 @@ def test_equal_labels_are_found_only_within_a_class() -> None:
     assert [finding.saw for finding in lint((AES, twin))] == ["has the same label as 1 other secret-key"] * 2
 
 
+@pytest.mark.parametrize("labels", [(b"one", b"two"), (b"", b"")])
+def test_two_private_keys_with_one_id_are_found(labels) -> None:
+    keys = [replace(GOOD, identity=named(label)) for label in labels]
+    assert [finding.saw for finding in lint(keys)] == ["has the same id as 1 other private-key"] * 2
+
+
+@pytest.mark.parametrize(
+    "identities",
+    [
+        [Identity(ObjectClass.SECRET, b"", label) for label in (b"one", b"two")],
+        [Identity(ObjectClass.PUBLIC, b"\1", label) for label in (b"one", b"two")],
+        [Identity(ObjectClass.SECRET, b"\1", b"one"), Identity(ObjectClass.PRIVATE, b"\1", b"two")],
+    ],
+    ids=["no id", "public keys", "two classes"],
+)
+def test_ids_that_confuse_no_program_are_no_finding(identities) -> None:
+    keys = [replace(AES, identity=identity) for identity in identities]
+    assert judge(keys, LintOptions(rules=["KY-08"]), KeyRecords(now=NOW)).findings == ()
+
+
+def test_two_users_may_have_one_id() -> None:
+    keys = [replace(GOOD, identity=named(owner.encode()), owner=owner) for owner in ("ann", "bob")]
+    assert judge(keys, LintOptions(rules=["KY-08"]), KeyRecords(now=NOW, reports={})).findings == ()
+
+
 def test_allowed_labels_and_selected_rules_are_respected() -> None:
     leaving = replace(GOOD, attributes=GOOD.attributes | {"extractable"}, bits=1024)
     found = asked(leaving, "KY-01", "KY-03", "KY-05", allow=["tls-*"]).findings

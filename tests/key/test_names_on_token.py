@@ -94,3 +94,13 @@ def test_the_fix_of_lint_runs_as_printed_among_several_tokens(world):
     findings = world.key("lint --rule KY-08 --on alpha -o json").document["data"]["findings"]
     fix = next(each["fix"] for each in findings if each["label"] == "it's")
     assert world.run(*shlex.split(fix)[1:]).code == 0
+
+
+def test_lint_passes_with_a_shared_id_and_its_advice_ends_that(world):
+    for label in ("left", "right"):
+        world.key(f"generate ec --label {label} --for sign --id 7e57 --allow-duplicate --on alpha")
+    assert "hsmctl key set KEY id=HEX" in world.key("lint --rule KY-08 --on alpha").out
+    findings = world.key("lint --rule KY-08 --on alpha -o json").document["data"]["findings"]
+    fix = next(each["fix"] for each in findings if each["label"] == "left")
+    world.key(fix.removeprefix("hsmctl key ").replace("HEX", "7e58") + " --confirm alpha")
+    assert "same id" not in world.key("lint --rule KY-08 --on alpha").out

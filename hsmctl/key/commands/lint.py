@@ -15,7 +15,7 @@ from functools import partial
 
 import click
 
-from hsmctl.base.command import Advice, change_commands, parts_of
+from hsmctl.base.command import Advice, Blank, Command, change_commands, parts_of
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.marks import Mark
@@ -39,7 +39,7 @@ from hsmctl.key.rules.sharing import FEW
 from hsmctl.sync.rules.listing.key_scope import KeyScope
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import name_with_reference
-from hsmctl.token.rules.pkcs11_uri import exact_uris
+from hsmctl.token.rules.pkcs11_uri import SCHEME, exact_uris
 
 _MAX_NAMED_KEYS = 12
 """Maximum number of keys listed for one finding; `-o wide` lists all."""
@@ -337,11 +337,20 @@ def _step_lines(steps: str) -> Iterator[str]:
 
 
 def _common_fix(rule: RuleRow, owner: str, rows: Sequence[LintRow]) -> str:
-    """Return the next step that these keys share, or the rule's own with KEY as a placeholder."""
-    steps = {row.fix for row in rows}
-    if len(steps) == 1:
-        return steps.pop()
+    """Return the next step that these keys share, or else the rule's own; KEY stands for several keys."""
+    for steps in ({row.fix for row in rows}, set(map(_fix_for_any_key, rows))):
+        if len(steps) == 1:
+            return steps.pop()
     return change_commands(RULES[rule.rule].fix, lambda command: command.with_changes(options={"--crypto-user": owner}))
+
+
+def _fix_for_any_key(row: LintRow) -> str:
+    def without_name(command: Command) -> Command:
+        return command.with_changes(
+            *(Blank("KEY") if word == row.reference or word.startswith(SCHEME) else word for word in command.arguments)
+        )
+
+    return change_commands(row.fix, without_name)
 
 
 def _summary_mark(document: KeyLint) -> Mark:

@@ -52,13 +52,19 @@ def ca_origin_check(ca_keys: Collection[Key]) -> RuleCheck:
 
 
 def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]]) -> RuleCheck:
-    """Return the check for KY-08: a key needs a label that no unrelated key has for the same user.
+    """Return the check for KY-08: a key needs a label, and no unrelated key of the same user may have its label or id.
 
     Args:
         users_of: Returns the crypto users who see a key.
     """
     label_counts = Counter(
         (key.identity.object_class, key.identity.label, user) for key in keys for user in users_of(key)
+    )
+    id_counts = Counter(
+        (key.identity.object_class, key.identity.key_id, user)
+        for key in keys
+        if key.identity.key_id and key.identity.object_class in SECRET_CLASSES
+        for user in users_of(key)
     )
     namesakes: dict[bytes, list[Key]] = {}
     for key in keys:
@@ -68,12 +74,19 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
     def result_of(key: Key) -> RuleCheckResult:
         object_class = key.identity.object_class
         label = key.identity.label
+        with_label = max(label_counts[object_class, label, user] for user in users_of(key))
+        if label and with_label > 1:
+            return Broken(f"has the same label as {_others(with_label - 1, object_class)}")
+        with_id = max(id_counts[object_class, key.identity.key_id, user] for user in users_of(key))
+        if with_id > 1:  # Java and Oracle Key Vault can then use none of them
+            return Broken(
+                f"has the same id as {_others(with_id - 1, object_class)}",
+                Command("key set", Blank("KEY"), Blank("id=HEX"), cluster=SAME_CLUSTER),
+                shares_id=True,
+                stops="applications no longer find the key by its old id",
+            )
         if not label:
             return Broken("has no label")
-        others = max(label_counts[object_class, label, user] for user in users_of(key)) - 1
-        if others:
-            plural = "s" if others > 1 else ""
-            return Broken(f"has the same label as {others} other {object_class}{plural}")
         for other in namesakes[label]:
             other_class = other.identity.object_class
             is_seen = other_class is ObjectClass.PUBLIC or not set(users_of(key)).isdisjoint(users_of(other))
@@ -82,6 +95,11 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
         return None
 
     return RuleCheck(classes=_ANY_KEY, result_of=result_of)
+
+
+def _others(count: int, object_class: ObjectClass) -> str:
+    plural = "s" if count > 1 else ""
+    return f"{count} other {object_class}{plural}"
 
 
 def _check_not_extractable(key: Key) -> RuleCheckResult:
@@ -187,7 +205,7 @@ def _conflicting_uses_violation(key: Key, pairs: Sequence[tuple[str, str]]) -> B
     move = f"move the applications that {' or '.join(surplus_uses)}, and their data, to it"
     return Broken(
         f"may {' and '.join(pairs[0])}",
-        generate + f", for a second key; {move}; " + turn_off,
+        generate + f"; {move}; " + turn_off,
         surplus_uses[0],
         stops=what_stops(dict.fromkeys(surplus_uses, False)),
     )

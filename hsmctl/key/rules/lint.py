@@ -237,6 +237,7 @@ def _violations(keys: Sequence[Key], outcomes: Sequence[_Outcome]) -> tuple[Viol
             stops=outcome.stops or rule.stops,
             surplus_use=outcome.surplus_use,
             is_overshared=outcome.is_overshared,
+            shares_id=outcome.shares_id,
             fingerprint=fingerprints.get((key.identity, key.material), ""),
             reference=key.reference if key.identity.label in ambiguous else "",
         )

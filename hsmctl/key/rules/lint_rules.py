@@ -55,6 +55,8 @@ class Violation:
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
     """Whether it is shared with too many users."""
+    shares_id: bool = False
+    """Whether another key has its id."""
 
     @property
     def fix(self) -> str:
@@ -82,6 +84,7 @@ class Broken(NamedTuple):
     surplus_use: str = ""
     """The use to turn off, if the key combines two that conflict."""
     is_overshared: bool = False
+    shares_id: bool = False
     stops: str = ""
     """What no longer works after the fix in `step`."""
 
@@ -169,7 +172,7 @@ RULES = {
         Rule(
             rule_id="KY-08",
             severity=RuleSeverity.LOW,
-            says="every key should have a label that only its other half shares",
+            says="every key should have a label, and share label and id only with its other half",
             why="it is unclear which key a program uses",
             fix=Command("key rename", Blank("KEY"), Blank("NEW"), cluster=SAME_CLUSTER),
             basis="NIST SP 800-53 CM-8",

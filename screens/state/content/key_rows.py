@@ -441,6 +441,8 @@ def _lint_words(violation: Violation) -> str:
     """
     if violation.rule.rule_id == "KY-09" and not violation.is_overshared:
         return "no quorum"
+    if violation.shares_id:
+        return "id not unique"
     if violation.key.identity.label:
         return _LINT_WORDS.get(violation.rule.rule_id, violation.saw)
     return "no label"

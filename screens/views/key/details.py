@@ -49,6 +49,8 @@ def lint_fix(violation: Violation) -> tuple[str, str]:
     if rule not in _FIXES or (rule == "KY-09" and not violation.is_overshared):
         return "", ""
     key = shlex.quote(uri_to_type(violation.key.identity, violation.fingerprint))
+    if violation.shares_id:
+        return "Give it another id", f"set {key}"
     use = violation.surplus_use
     return _FIXES[rule][0].format(use=use), _FIXES[rule][1].format(key=key, use=use)
 

@@ -144,7 +144,7 @@ def neglect_account(world: ShapedWorld) -> None:
 
 def add_weak_keys(world: ShapedWorld) -> None:
     for label in ("export-a", "export-b", "export-c"):
-        key = aes(label)
+        key = aes(label, key_id=label.encode())
         world._add_key(replace(key, attributes=key.attributes | {"extractable", "wrap", "unwrap", "decrypt"}), USER)
 
 
