@@ -96,7 +96,7 @@ class DirectCalls:
         page = (WORD * (most or 1000))()
         count = WORD(1)
         handles: list[int] = []
-        self.call("C_FindObjectsInit", session, _template(attributes), len(attributes))
+        self._call_rationed("C_FindObjectsInit", session, _template(attributes), len(attributes))
         try:
             while count.value and (most is None or len(handles) < most):
                 self.call("C_FindObjects", session, page, len(page), ctypes.byref(count))
@@ -108,21 +108,22 @@ class DirectCalls:
     def create_certificate(self, session: int, attributes: Mapping[int, bytes]) -> int:
         """Create a certificate, and return its handle."""
         handle = WORD()
-        self._write_certificate("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(handle))
+        self._call_rationed("C_CreateObject", session, _template(attributes), len(attributes), ctypes.byref(handle))
         return handle.value
 
     def change_certificate(self, session: int, handle: int, attributes: Mapping[int, bytes]) -> None:
         """Set attributes of a certificate."""
-        self._write_certificate("C_SetAttributeValue", session, handle, _template(attributes), len(attributes))
+        self._call_rationed("C_SetAttributeValue", session, handle, _template(attributes), len(attributes))
 
     def destroy_certificate(self, session: int, handle: int) -> None:
         """Destroy a certificate."""
-        self._write_certificate("C_DestroyObject", session, handle)
+        self._call_rationed("C_DestroyObject", session, handle)
 
-    def _write_certificate(self, name: str, *arguments: object) -> None:
-        """Call a function that changes a certificate, and retry once after a second if it fails.
+    def _call_rationed(self, name: str, *arguments: object) -> None:
+        """Call a function that can reach certificate storage, and retry once after a second if it fails.
 
-        CloudHSM accepts one such write in a second for each HSM, and before SDK 5.18 its library does not retry.
+        CloudHSM accepts one write and ten reads or searches in a second for each HSM, and before SDK 5.18 its library
+        does not retry.
         """
         if self.call(name, *arguments, expected=(0, RETURN_VALUES["FUNCTION_FAILED"])):
             time.sleep(1.1)

@@ -139,9 +139,9 @@ class Module:
         """Call C_CloseSession but not C_Logout, which would log out every session of the process."""
         self.call("C_CloseSession", session.handle)
 
-    def reader(self, session: ModuleSession) -> ObjectReader:
+    def reader(self, session: ModuleSession, *, only_certificates: bool = False) -> ObjectReader:
         """Return a reader for the objects that a session can see."""
-        return ObjectReader(self.functions["C_GetAttributeValue"], session.handle)
+        return ObjectReader(self.functions["C_GetAttributeValue"], session.handle, only_certificates=only_certificates)
 
     def batches(
         self, session: ModuleSession, size: int = 500, read: ReadPage | None = None

@@ -49,7 +49,8 @@ _BUFFER_SIZES = {name: _WORD_BYTES if name in ("key_type", "value_len", "class")
 """The buffer size of each attribute. Numbers get exactly their size, because NSS refuses larger buffers."""
 _UNTOUCHED = b"\xff" * _WORD_BYTES
 """The bytes that are put into the buffer of the class, to see whether the library overwrites them."""
-_CKA_VALUE = 0x011
+_CODES = {**_VALUES, "value": 0x011}
+"""Those attributes, and the CKA_VALUE of a certificate."""
 _CKO_CERTIFICATE = 1
 _CKO_PUBLIC_KEY = 2
 _CKO_PRIVATE_KEY = 3
@@ -88,7 +89,7 @@ _MOST_RETRIED_OBJECTS = 3
 _LARGE_BUFFER_BYTES = 32 * 1024
 """The buffer size for attributes of any length; it is that of CloudHSM's largest certificate."""
 _Result = TypeVar("_Result")
-_NO_VALUES: dict[str, bytes | None] = dict.fromkeys((*_VALUES, "value"))
+_NO_VALUES: dict[str, bytes | None] = dict.fromkeys(_CODES)
 _FORM_VALUES = itemgetter("class", "key_type", "value_len", "ec_params")
 """Picks the values that determine an object's type, as the argument of `_classify`."""
 
@@ -113,20 +114,27 @@ class ObjectReader:
     """
 
     def __init__(
-        self, get_attribute_value: Callable[..., int], session: int, sleep: Callable[[float], None] = time.sleep
+        self,
+        get_attribute_value: Callable[..., int],
+        session: int,
+        sleep: Callable[[float], None] = time.sleep,
+        *,
+        only_certificates: bool = False,
     ) -> None:
         """Build the template and the buffer that every read reuses.
 
         The template is an array of CK_ATTRIBUTE as plain words, three for each: type, address and length. So `[2::3]`
         are the lengths, which the library overwrites. The buffer has one byte for each flag, then the values in the
         order of `_VALUES`.
+
+        With `only_certificates`, CKA_VALUE comes before them, which halves the reads that CloudHSM rations.
         """
         self._function = get_attribute_value
         self._sleep = sleep
         self._session = session
-        layout = [(code, 1) for code in _FLAGS.values()] + [
-            (code, _BUFFER_SIZES[name]) for name, code in _VALUES.items()
-        ]
+        self._sizes = {"value": _LARGE_BUFFER_BYTES, **_BUFFER_SIZES} if only_certificates else _BUFFER_SIZES
+        layout = [(code, 1) for code in _FLAGS.values()] + [(_CODES[name], size) for name, size in self._sizes.items()]
+        self._attribute_count = len(layout)
         self._template = (_WORD * (3 * len(layout)))()
         self._buffer = ctypes.create_string_buffer(sum(size for _, size in layout))
         address = ctypes.addressof(self._buffer)
@@ -208,7 +216,7 @@ class ObjectReader:
         """Convert an object's raw values to its entry in a listing, and read missing ones separately.
 
         A value is None if the single call did not return it, for example because it is larger than its buffer. A
-        certificate's `value`, its CKA_VALUE, is never in the single call.
+        certificate's `value`, its CKA_VALUE, is in the single call only with `only_certificates`.
 
         `attributes` and `unknown` are sums of `BITS`. `material` is `{"kind", "digest"}`: the digest of the public
         parts if the type has some and all were read, else the check value, else None. An EC key can also have a
@@ -224,7 +232,7 @@ class ObjectReader:
         object_class, key_type, bits, fingerprint_kind, fingerprint_parts = _classify(_FORM_VALUES(values))
         for name in ("id", "label", *fingerprint_parts):
             if values[name] is None:
-                (values[name],) = self.attributes(handle, [_CKA_VALUE if name == "value" else _VALUES[name]])
+                (values[name],) = self.attributes(handle, [_CODES[name]])
         modulus = values["modulus"]
         entry = {
             "class": object_class,
@@ -244,7 +252,7 @@ class ObjectReader:
             entry["pair_hint"] = hint["digest"]
         if fingerprint_parts and not (values["id"] or values["label"]) and (check_value := _check_value(values)):
             entry["search_value"] = check_value["digest"]
-        if values["value"]:  # only a certificate has it
+        if object_class == _CKO_CERTIFICATE and values["value"]:
             entry["der"] = values["value"].hex()
         return entry
 
@@ -252,7 +260,7 @@ class ObjectReader:
         """Fill the buffer with the object's attributes, if necessary one by one; False if the object is gone."""
         self._template_bytes[:] = self._initial_template
         self._class[:] = _UNTOUCHED
-        if self._get_attributes(handle, self._template, len(_FLAGS) + len(_VALUES)) == _CKR_OBJECT_HANDLE_INVALID:
+        if self._get_attributes(handle, self._template, self._attribute_count) == _CKR_OBJECT_HANDLE_INVALID:
             return False
         # The library stopped before the class, the last attribute. So ask for each alone, and mark those that fail.
         if self._class == _UNTOUCHED and self._template[-1] != _UNAVAILABLE:
@@ -273,11 +281,11 @@ class ObjectReader:
         flags, and takes from each value's part of the buffer only the bytes that were filled. A flag is unknown unless
         its length is 1.
         """
-        lengths = dict(zip((*_FLAGS, *_VALUES), self._template[2::3]))  # noqa: B905
-        names = [name for name, size in _BUFFER_SIZES.items() if lengths[name] <= size]
+        lengths = dict(zip((*_FLAGS, *self._sizes), self._template[2::3]))  # noqa: B905
+        names = [name for name, size in self._sizes.items() if lengths[name] <= size]
         fields = (
             f"{lengths[name]}s{size - lengths[name]}x" if name in names else f"{size}x"
-            for name, size in _BUFFER_SIZES.items()
+            for name, size in self._sizes.items()
         )
         unknown = sum(bit for name, bit in BITS.items() if lengths[name] != 1)
         true_bits = sum(bit for bit, byte in zip(BITS.values(), self._flags) if byte == 1)  # noqa: B905

@@ -23,6 +23,7 @@ from hsmctl.agent.operations_token import (
 )
 
 _CKO_DATA = 0
+_CKO_CERTIFICATE = 1
 """The only class whose objects can have equal fingerprints and different public values."""
 _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     0: ("value", "application", "object_id"),
@@ -45,16 +46,14 @@ WITHOUT_PACKAGE = ("find", "read")
 def find(module: Module, session: ModuleSession, args: Mapping[str, Any]) -> dict[str, object]:
     """Reply in `keys` with the descriptions of the token objects that match the argument `template`.
 
-    The argument `most`, if it is given, limits their number. With `count`, none is read, and `count` in the reply is
-    the number of matches.
+    The argument `most`, if it is given, limits their number.
 
     Raises Refused if the template is invalid.
     """
     search_attributes = args.get("template") or {}
     handles = module.direct.find(session.handle, search_template(search_attributes), args.get("most"))
-    if args.get("count"):
-        return {"count": len(handles)}
-    keys = module.reader(session).page(handles)
+    only_certificates = search_attributes.get("class") == _CKO_CERTIFICATE
+    keys = module.reader(session, only_certificates=only_certificates).page(handles)
     # An empty id or label cannot be searched for, so `has_names` compares it now. It also drops deleted objects.
     return {"keys": [key for key in keys if has_names(key, search_attributes)]}
 

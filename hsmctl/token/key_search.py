@@ -36,10 +36,7 @@ from hsmctl.token.rules.whole_key import WholeKey, whole_key_of
 
 MOST_SEARCHES = 50
 """The limit above which a full listing is used, because more searches take longer than listing 10,000 keys."""
-MOST_QUICK_CERTIFICATES = 5
-"""How many certificates CloudHSM lets us read in a second: it allows ten reads, and each certificate takes two."""
 _PAIR_CLASSES = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
-_CERTIFICATES: Template = {"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}
 
 
 class KeySource(Protocol):
@@ -51,10 +48,6 @@ class KeySource(Protocol):
 
     def public_values(self, key: Key) -> Mapping[str, bytes]:
         """Return the values of a key by which `find` can search."""
-        ...
-
-    def has_quick_certificates(self, known: int) -> bool:
-        """Return whether there are more than `known` certificates, and all can be read in about a second."""
         ...
 
     def list_all(self) -> Sequence[Key]:
@@ -82,13 +75,6 @@ class _TokenSource:
 
     def public_values(self, key: Key) -> Mapping[str, bytes]:
         return self._token.objects.values(key)
-
-    def has_quick_certificates(self, known: int) -> bool:
-        objects = self._token.objects
-        count = objects.count(_CERTIFICATES)
-        if count <= known:
-            return False
-        return count <= MOST_QUICK_CERTIFICATES or not objects.describe(only_to_show=True).is_cloudhsm
 
     def list_all(self) -> Sequence[Key]:
         return self._token.inventory().keys
@@ -147,29 +133,23 @@ class KeySearch:
         return choose(name, self.keys, classes, where)
 
     def find_whole(self, part: Key) -> WholeKey:
-        """Return the key that an object belongs to, with its certificates as far as names or a quick read find them."""
+        """Return the key that an object belongs to, with all its certificates."""
         self.find_related([part])
-        self.find_quick_certificates()
+        self.find_certificates()
         return whole_key_of(part, self.keys)
 
     def find_certificates(self) -> list[Key]:
-        """Add and return all certificates, which on CloudHSM can take twelve seconds."""
-        return [key for key in self.find_each([_CERTIFICATES]) if key.is_certificate]
+        """Add and return all certificates, with one request.
 
-    def find_quick_certificates(self) -> None:
-        """Add all certificates if that is quick: no search by public key finds one without its key's label and id."""
-        if self._has_all or _frozen(_CERTIFICATES) in self._results:
-            return
-        if self._source.has_quick_certificates(sum(key.is_certificate for key in self.keys)):
-            self.find_certificates()
+        No search finds a certificate by its public key, because programs leave CKA_PUBLIC_KEY_INFO empty.
+        """
+        found = self.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
+        return [key for key in found if key.is_certificate]
 
     def find_loose_certificates(self) -> None:
-        """Add the further certificates of the private keys found; all if one has no id, which would lead to them."""
-        key_ids = [key.identity.key_id for key in self.keys if key.identity.object_class is ObjectClass.PRIVATE]
-        if not all(key_ids):
+        """Add all certificates if a private key or a certificate was found; other objects need none."""
+        if any(key.is_certificate or key.identity.object_class is ObjectClass.PRIVATE for key in self.keys):
             self.find_certificates()
-        elif key_ids:
-            self.find_quick_certificates()
 
     def list_all(self) -> None:
         """Add every object of the token."""

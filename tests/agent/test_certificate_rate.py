@@ -5,8 +5,9 @@ from __future__ import annotations
 import ctypes
 
 import pytest
+from support.token.softhsm_token import MODULE
 
-from hsmctl.agent.ckr import Refused
+from hsmctl.agent.ckr import DirectCalls, Refused
 from hsmctl.agent.object_reader import ObjectReader
 
 CERTIFICATE = {0x000: bytes(ctypes.c_ulong(1)), 0x003: b"www", 0x102: b"\1", 0x011: b"c" * 3000}
@@ -39,6 +40,29 @@ def test_a_full_certificate_storage_is_listed_with_two_reads_for_each(refusal):
     listed = ObjectReader(token, 1, token.sleep).page(list(range(60)))
     assert all(each["label"] == b"www".hex() and each["material"] for each in listed)
     assert (len(token.reads), token.now < 15) == (120, True)
+
+
+def test_a_search_for_certificates_needs_one_read_for_each():
+    token = Throttled(10, 0x30)
+    listed = ObjectReader(token, 1, token.sleep, only_certificates=True).page(list(range(60)))
+    assert len(token.reads) == 60
+    assert listed == ObjectReader(token, 1, token.sleep).page(list(range(60)))
+
+
+def test_a_throttled_search_is_repeated():
+    answers = [0, 0x06]
+
+    def find_nothing(_session, _page, _size, count):
+        ctypes.cast(count, ctypes.POINTER(ctypes.c_ulong))[0] = 0
+        return 0
+
+    library = DirectCalls(str(MODULE))
+    library.functions = {
+        "C_FindObjectsInit": lambda *_: answers.pop(),
+        "C_FindObjects": find_nothing,
+        "C_FindObjectsFinal": lambda *_: 0,
+    }
+    assert library.find(1, {}) == []
 
 
 def test_a_read_that_never_works_is_an_error_and_no_empty_value():

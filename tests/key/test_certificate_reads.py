@@ -1,13 +1,10 @@
-"""Work on one key reads only the certificates that it needs, and none twice: CloudHSM allows ten reads a second."""
+"""Work on one key reads the other certificates once at most: CloudHSM allows ten reads a second."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.key.key_sites import token_site
 from support.key.outside_ca import OutsideCa, as_pem
-
-from hsmctl.token.key_search import MOST_QUICK_CERTIFICATES
 
 
 class CountedObjects:
@@ -15,7 +12,6 @@ class CountedObjects:
 
     def __init__(self, objects):
         self._objects = objects
-        self.library = "CloudHSM"
         self.reads = 0
 
     def __getattr__(self, name):
@@ -26,18 +22,16 @@ class CountedObjects:
         self.reads += sum(key.identity.label == b"bystander-0" for key in found)
         return found
 
-    def describe(self, **options):
-        return replace(self._objects.describe(**options), library=self.library)
-
 
 @pytest.fixture(scope="module")
 def crowded_site(tmp_path_factory):
     """Both tokens have many certificates. That of the key `plain` has neither its label nor its id."""
     with token_site(tmp_path_factory.mktemp("reads")) as site:
-        for number in range(MOST_QUICK_CERTIFICATES):
+        for number in range(5):
             Path("ca.pem").write_bytes(as_pem(OutsideCa("Bystander").chain))
             site.key(f"cert import ca.pem --label bystander-{number}")
         site.key("copy bystander-0")
+        site.plant("aes", "secret")
         for name in ("root", "issuing", "plain"):
             site.plant("ec", name)
         for line in (
@@ -60,27 +54,28 @@ def crowded_site(tmp_path_factory):
 @pytest.fixture
 def site(crowded_site):
     for name in ("alpha", "beta"):
-        token = crowded_site.world.real[name]
-        token.objects.reads = 0
-        token.objects.library = "CloudHSM"
+        crowded_site.world.real[name].objects.reads = 0
     return crowded_site
 
 
 @pytest.mark.parametrize(
     ("line", "reads"),
     [
-        ("show plain", 0),
-        ("show issuing", 0),
-        ("delete plain --pair --now test --dry-run", 0),
-        ("set plain id=7f --pair --dry-run", 0),
-        ("rename plain other --pair --dry-run", 0),
-        ("issue root plain.csr", 0),
+        ("show secret", 0),
+        ("rename secret other --dry-run", 0),
+        ("copy secret --dry-run", 0),
+        ("disable plain --pair --dry-run", 0),
+        ("sign plain plain.csr --out plain.sig", 0),
+        ("show plain", 1),
+        ("delete plain --pair --now test --dry-run", 1),
+        ("set plain id=7f --pair --dry-run", 1),
+        ("rename plain other --pair --dry-run", 1),
         ("issue issuing plain.csr", 1),
         ("cert export plain", 1),
         ("delete issuing --pair --now test --dry-run", 1),
     ],
 )
-def test_other_certificates_are_read_only_for_a_chain_or_a_renewal(site, line, reads):
+def test_other_certificates_are_read_only_if_one_could_matter(site, line, reads):
     site.key(line)
     assert site.world.real["alpha"].objects.reads == reads
 
@@ -91,10 +86,14 @@ def test_the_target_of_a_copy_is_searched_only_for_issuers(site, name, reads):
     assert site.world.real["beta"].objects.reads == reads
 
 
-def test_a_copy_names_a_certificate_under_any_label(site):
-    assert "the certificate loose stays" in site.key("copy plain --dry-run").out
-
-
-def test_a_token_without_the_limit_shows_a_certificate_under_any_label(site):
-    site.world.real["alpha"].objects.library = "SoftHSM"
-    assert "object=loose" in site.key("show plain -o json").out
+@pytest.mark.parametrize(
+    "line",
+    [
+        "show plain -o json",
+        "copy plain --dry-run",
+        "delete plain --pair --now test --dry-run",
+        "set plain id=7f --pair --dry-run",
+    ],
+)
+def test_a_certificate_is_found_under_any_label(site, line):
+    assert "object=loose" in site.key(line).out

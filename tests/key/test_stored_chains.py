@@ -129,6 +129,22 @@ def test_an_issuer_is_offered_a_label_that_is_free(site, ca):
     assert " shop-ca-1 " not in warnings(site, "rename first shop --pair")
 
 
+@pytest.mark.usefixtures("ca")
+def test_a_renaming_follows_a_certificate_without_the_label_and_id_of_its_key(site):
+    site.key("rename 'pkcs11:object=first;type=cert' loose")
+    site.key("set loose id=7f")
+    assert "the issuer first-ca-1 of first keeps its label" in warnings(site, "rename first shop --pair")
+
+
+def test_a_renewed_root_issues_under_any_label(site):
+    site.plant("ec", "root")
+    for name, days, options in (("old", 400, "--key root"), ("new", 4000, "--label loose")):
+        site.key(f"selfsign root --subject CN={name} --ca --days {days} --out {name}.pem")
+        site.key(f"cert import {name}.pem {options}")
+    site.key("csr root --subject CN=web.test --out web.csr")
+    assert "CN=new" in site.key("issue root web.csr --out web.pem").out
+
+
 def test_a_renewal_has_no_warning(site, ca):
     rename = "rename 'pkcs11:object=first;type=cert' old"
     assert not warnings(site, rename)

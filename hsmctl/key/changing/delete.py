@@ -92,7 +92,6 @@ class KeyDeletion(Service):
         """
 
         def find_more(search: KeySearch) -> None:
-            search.find_loose_certificates()
             find_chains(search, scope.names)
             self._find_other_unwrapper(search)
 

@@ -77,10 +77,10 @@ class KeyAttributes(Service):
         ]
 
         def find_more(search: KeySearch) -> None:
-            if "id" in wanted:
-                search.find_loose_certificates()
-            elif "label" in wanted and any(key.is_certificate for key in search.keys):
+            if "label" in wanted:
                 find_chains(search, scope.names)
+            elif "id" in wanted:
+                search.find_loose_certificates()
             search.find_each(namesake_searches)
 
         select = partial(self.use(ChangePlanning).select_keys, find_more=find_more)

@@ -138,8 +138,7 @@ class KeyCopy(Service):
 
         def find_originals(search: KeySearch) -> None:
             search.find_candidates(names)
-            if any(key.is_certificate or key.identity.object_class is ObjectClass.PRIVATE for key in search.keys):
-                search.find_certificates()
+            search.find_loose_certificates()
 
         source_content, source_inputs = self._read_end(source, "from", find_originals)
         selected = tuple(choose(source_content.keys))

@@ -47,10 +47,6 @@ class ReportedSource:
         """Return no values; with cloudhsm-cli, the halves of a pair are matched by their check value."""
         return {}
 
-    def has_quick_certificates(self, known: int) -> bool:  # noqa: ARG002 - a KeySource
-        """Return False: cloudhsm-cli lists no certificates."""
-        return False
-
     def list_all(self) -> Sequence[Key]:
         """Return every key that the user can see."""
         return self._list({})

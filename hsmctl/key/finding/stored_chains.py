@@ -105,15 +105,11 @@ class StoredChains:
 
 
 def find_chains(search: KeySearch, names: Sequence[KeyName]) -> None:
-    """If the named objects are or have certificates, add all others, and the keys of those above and below them."""
-
-    def named_certificates() -> list[Key]:
-        named = [key for key in search.keys if any(name.fits(key) for name in names)]
-        return certificates_of([*named, *other_halves(named, search.keys)], search.keys)
-
-    if named_certificates():
-        chains = StoredChains(search.find_certificates())
-        certificates = named_certificates()
+    """Add the certificates to a search for `names`, and the keys of those above and below the named ones."""
+    search.find_loose_certificates()
+    named = [key for key in search.keys if any(name.fits(key) for name in names)]
+    if certificates := certificates_of([*named, *other_halves(named, search.keys)], search.keys):
+        chains = StoredChains(search.keys)
         search.find_related([*certificates, *chains.issuers(certificates), *chains.issued_by(certificates)])
 
 

@@ -44,7 +44,6 @@ from hsmctl.token.rules.key_name import KeyName, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.whole_key import whole_key_of
 from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
@@ -200,14 +199,11 @@ class KeyCertificates(Service):
     def stored_certificates(
         self, replica: Replica, search: KeySearch, key: Key, hint: str = "--ca-cert FILE"
     ) -> list[Imported]:
-        """Return the certificates on the token that belong to `key`; a root's name spares reading all others.
+        """Return the certificates on the token that belong to `key`.
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
         certificates = search.find_whole(key).certificates
-        if not (certificates and all(self._is_valid_root(certificate.der) for certificate in certificates)):
-            search.find_certificates()
-            certificates = whole_key_of(key, search.keys).certificates
         if not certificates:
             why = f"{replica.name} has no certificate for this key"
             raise Conflict(f"cannot find the certificate of {key.identity}", why, hint)
@@ -290,13 +286,6 @@ class KeyCertificates(Service):
             return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
 
         return self.connection.token_opener.read(replicas, seconds, read_certificates)
-
-    def _is_valid_root(self, der: bytes) -> bool:
-        """Return whether a certificate needs neither issuers nor a renewal."""
-        if not (certified_key(der) and is_self_signed(der)):
-            return False
-        start, end = validity_period(der)
-        return start <= self.clock.now() < end
 
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""

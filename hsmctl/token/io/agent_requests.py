@@ -54,10 +54,6 @@ class TokenObjects:
         """Return the token objects that have all attributes of the template; at most `most` are read."""
         return self._keys(self._ask("find", {"template": to_json(template), "most": most}))
 
-    def count(self, template: Template) -> int:
-        """Return how many token objects match, without reading them."""
-        return int(self._ask("find", {"template": to_json(template), "count": True})["count"])
-
     def values(self, key: Key) -> Mapping[str, bytes]:
         """Return an object's public values, such as modulus, ec_point or a certificate; never a secret."""
         answer = self._ask("read", {"key": key_reference(key)})

@@ -34,9 +34,6 @@ class FakeObjects:
     def find(self, template: Template, most: int | None = None) -> tuple[Key, ...]:
         return tuple(key for key in self._own if _fits(key, template))[:most]
 
-    def count(self, template: Template) -> int:
-        return len(self.find(template))
-
     def values(self, key: Key) -> Mapping[str, bytes]:
         if isinstance(key, RsaKey):
             return {"modulus": key.modulus, "public_exponent": b"\1\0\1"}
