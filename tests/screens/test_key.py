@@ -256,7 +256,8 @@ def test_only_a_key_that_is_known_to_be_overdue_has_failed(coverage, listed_befo
 
 async def test_a_small_terminal_shows_twelve_keys_and_a_disabled_one_has_no_tick() -> None:
     disabled = replace(aes("a-off"), attributes=frozenset({"sensitive"}))
-    async with opened(World([disabled, *(aes(f"kek-{number:02}") for number in range(20))])) as stage:
+    others = (aes(f"kek-{number:02}", key_id=bytes([number])) for number in range(20))
+    async with opened(World([disabled, *others])) as stage:
         await stage.press("K")
         await stage.sees("PASSED", "– a-off", "✓ kek-11")
 
@@ -274,3 +275,9 @@ async def test_a_certificate_that_cloudhsm_cli_cannot_list_is_not_compared_and_t
         await stage.press("K")
         await stage.sees_line("PASSED", "1 other object not compared")
         await stage.sees_line("? kek", "not compared")
+
+
+async def test_keys_with_one_id_are_advised_to_get_another() -> None:
+    async with opened(World([aes(label, key_id=b"same") for label in ("a", "b")]), size=(120, 40)) as stage:
+        await stage.press("K")
+        await stage.sees("id not unique", "Give it another id")
