@@ -67,6 +67,8 @@ def resume_process_changes(context: ServiceContext) -> None:
     for cluster in context.region.clusters.values():
         for hsm in cluster.hsms.values():
             has_process = context.processes.state(hsm.hsm_id) is not ProcessState.GONE
+            if hsm.replaces in cluster.hsms and hsm.state is HsmState.CREATE_IN_PROGRESS:
+                continue  # `AwsReplacements` starts it once the old HSM has made way
             if hsm.state is HsmState.CREATE_IN_PROGRESS and not has_process:
                 if hsm.replaces and context.processes.state(hsm.replaces) is not ProcessState.GONE:
                     context.processes.remove(hsm.replaces)

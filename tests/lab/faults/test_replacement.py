@@ -67,6 +67,16 @@ def test_a_maintenance_replaces_each_hsm_once_and_ends(lab):
     assert not lab.faults.all()
 
 
+def test_a_replacement_goes_on_after_a_restart(lab):
+    lab.fail_first()
+    lab.inject("hsm-recovery", seconds=1)
+    lab.wait(3)
+    lab.aws.instead = AwsReplacements(lab.aws.restart(), lab.faults)
+    lab.wait(15)
+    assert lab.shown("State") == ["ACTIVE", "ACTIVE"]
+    assert lab.first["HsmId"] not in lab.shown("HsmId")
+
+
 def test_the_cluster_is_degraded_only_while_an_hsm_has_failed(lab):
     lab.inject("cluster-degraded")
     assert cluster(lab.client, lab.cluster_id)["State"] == "ACTIVE"
