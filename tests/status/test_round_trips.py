@@ -54,6 +54,7 @@ class TwoRounds(World):
         ("status", 6),
         ("status lab", 6),
         (f"status {CLUSTER}", 6),
+        ("sync check", 2),
         ("sync check --via control", 2),
         (f"sync check {CLUSTER} --via control --timeout 1m", 2),
         ("timeline", 9),
