@@ -5,7 +5,7 @@ from itertools import count, product
 import pytest
 from support.model.changes import run_change
 from support.model.cloud import Mishaps, Reading
-from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, with_fault
+from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, last_listed_key, with_fault
 from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
 from support.sample_cluster import ZONES
@@ -176,6 +176,38 @@ def test_status_names_the_hsm_that_a_stopped_repair_has_left_over():
         status = scene.run("status orders")
         assert status.code == ExitCode.NO
         assert f"{bought} is one HSM too many" in status.out
+
+
+def test_a_colleague_with_shared_state_sees_the_left_over_hsm():
+    with with_fault(is_dead, "busy team") as scene:
+        bought = stop_repair_after_purchase(scene, scene.faulty)
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(HOUR)
+        assert f"{bought} is one HSM too many" in scene.walk.machines[1].run("status orders").out
+
+
+@pytest.mark.parametrize("is_repair", [True, False])
+def test_the_bought_hsm_is_too_many_once_the_failed_one_is_back(is_repair):
+    with with_fault(is_dead, "plain") as scene:
+        if is_repair:
+            stop_repair_after_purchase(scene, scene.faulty)
+        else:
+            scene.change(f"hsm add orders --zone {ZONES[0]} --allow-degraded 'replacing {scene.faulty}'")
+        assert "too many" not in scene.run("status orders -o json").out
+        scene.cluster.set_dead(scene.faulty, is_dead=False)
+        scene.cloud.timeline.sleep(HOUR)
+        status = scene.run("status orders")
+        assert f"it was bought for {scene.faulty}, which is healthy now" in status.out
+        transcript = follow(scene, status)
+        assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+
+
+def test_no_deletion_is_advised_for_an_hsm_that_is_back_with_a_last_copy():
+    with with_fault(is_dead, "plain") as scene:
+        stop_repair_after_purchase(scene, scene.faulty)
+        last_listed_key(scene.cluster, scene.faulty)
+        scene.cloud.timeline.sleep(HOUR)
+        assert "too many" not in scene.run("status orders -o json").out
 
 
 def test_both_hsms_are_left_over_if_aws_overtakes_two_repairs():

@@ -29,6 +29,7 @@ from hsmctl.state.rules.observation import Observation, Scope
 from hsmctl.state.rules.roster import Roster
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.rules import status as status_rules
+from hsmctl.status.rules.alerts import FINDING_ALERTS
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.metrics import MetricsCollection, RegionMetrics, families
 from hsmctl.status.rules.problem import Problem, StatusSeverity
@@ -74,6 +75,15 @@ def left_over_hsm():
     return replace(facts, memory=memory_of(roster.note(before)), actions=EarlierActions(purchases=(purchase,)))
 
 
+def recovered_hsm():
+    """A repair has bought the third HSM for the second."""
+    facts = healthy_facts()
+    first, second, _ = facts.cluster.hsms
+    (purchase,) = left_over_hsm().actions.purchases
+    purchase = replace(purchase, replaces=second.hsm_id, original=(first.hsm_id, second.hsm_id))
+    return replace(facts, actions=EarlierActions(purchases=(purchase,)))
+
+
 def failed_probe():
     target = ProbeTarget(HSMS[0], "10.0.1.10", 2223)
     result = ProbeResult(target=target, answer=ProbeAnswer.TIMED_OUT)
@@ -107,6 +117,7 @@ SAMPLES = {
     "lost key of a baseline": lambda: stored_loss(ExpectedBy.BASELINE, "keys.json"),
     "lost key of KMS": lambda: stored_loss(ExpectedBy.KEY_STORE, "cks-1"),
     "left-over HSM": left_over_hsm,
+    "recovered HSM": recovered_hsm,
     "failed probe": failed_probe,
     "host that refuses keys": host_that_refuses_keys,
     "skipped host": skipped_host,
@@ -155,6 +166,29 @@ def false_cures(facts):
 @pytest.mark.parametrize("name", SAMPLES)
 def test_whatever_a_failed_read_hides_lies_in_a_blind_spot(name):
     assert false_cures(sample(name)) == []
+
+
+@pytest.mark.parametrize("name", ["left-over HSM", "recovered HSM"])
+def test_an_hsm_too_many_pages_as_unfinished_work_and_not_as_a_lack_of_hsms(name):
+    (surplus,) = [problem for problem in cluster_status(sample(name)).problems if "too many" in problem.says]
+    assert [alert.name for alert in FINDING_ALERTS if alert.matches(surplus)] == ["CloudHsmUnfinishedWork"]
+
+
+def with_key_problem(facts):
+    return replace(facts, memory=memory_of(said("keys", "app_user", "a key differs")))
+
+
+@pytest.mark.parametrize(
+    "doubt",
+    [
+        lambda facts: replace(facts, unhealthy=Ok({})),
+        lambda facts: replace(facts, coverage=Failed(THROTTLED)),
+        with_key_problem,
+    ],
+    ids=["health", "counts", "keys"],
+)
+def test_an_hsm_is_not_taken_to_have_recovered_while_something_is_in_doubt(doubt):
+    assert "one HSM too many" not in [problem.brief for problem in cluster_status(doubt(recovered_hsm())).problems]
 
 
 def test_no_failed_read_ends_the_warning_about_the_backup_of_a_parking(tmp_path):

@@ -12,7 +12,7 @@ from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.base.command import Command, OptionValue
-from hsmctl.base.evidence import value_or
+from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import duration, pluralize
 from hsmctl.cluster.rules.intended_size import IntendedSize
@@ -112,23 +112,32 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
     """Report the HSMs that were bought in vain, unless a repair is still running or the settings ask for so many."""
     if len(existing_hsms(facts.cluster)) <= (facts.size.min_hsms or 0):
         return
-    for left_over in left_over_hsms(facts.situation):
+    for left_over in left_over_hsms(facts.situation, _reporting_hsms(facts)):
         hsm_id = left_over.hsm.hsm_id
         faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
         if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
             continue  # the repair of that one ends with the right size
         steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
+        outcome = f"whose place {left_over.successor.hsm_id} has taken"
+        if left_over.is_faulty_hsm_back:
+            outcome = "which is healthy now"
         yield Problem(
-            topic=StatusTopic.HSM,
+            topic=StatusTopic.OPERATION,
             severity=StatusSeverity.PENDING if facts.planned else StatusSeverity.WARNING,
             cause=Cause.LEFT_BEHIND,
             brief="one HSM too many",
-            says=f"{hsm_id} is one HSM too many, and is billed: it was bought for {left_over.faulty_id}, "
-            f"whose place {left_over.successor.hsm_id} has taken",
+            says=f"{hsm_id} is one HSM too many, and is billed: it was bought for {left_over.faulty_id}, {outcome}",
             about=f"surplus {hsm_id}",
             hsms=(hsm_id,),
             remedy=Remedy(fix=steps[0].fix, steps=steps, repair=checklist_of_steps(steps)),
         )
+
+
+def _reporting_hsms(facts: Facts) -> list[Hsm]:
+    """Return the HSMs whose health is known; none while HSMs may differ, because one can return with a last copy."""
+    if not isinstance(facts.coverage, Ok) or facts.coverage.value.problems or facts.situation.key_problems:
+        return []
+    return [hsm for hsm in facts.cluster.active_hsms if value_or(facts.unhealthy, {}).get(hsm.hsm_id)]
 
 
 def _with_message(sentence: str, message: str) -> str:

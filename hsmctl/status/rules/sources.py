@@ -68,7 +68,7 @@ def source_of(problem: Problem) -> str:
         return _NETWORK
     if problem.cause is Cause.DRILL_FAILED:
         return JOURNAL
-    if problem.cause is Cause.LEFT_BEHIND and problem.topic is StatusTopic.HSM:
+    if problem.cause is Cause.LEFT_BEHIND and problem.hsms:
         return _REPAIRS
     if problem.sync_finding and problem.sync_finding.kind is EvidenceKind.COUNT and is_read_now:
         return _counts_source(problem.hsms[0]) if problem.hsms else _COUNTS
@@ -101,7 +101,7 @@ def _unread_sources(facts: Facts) -> Iterator[str]:
         _STORED: (facts.memory,),
         _NETWORK: (facts.reach,),
         JOURNAL: (facts.open_operations, facts.drills),
-        _REPAIRS: (facts.open_operations, facts.memory),  # the checks tell which HSM has replaced which
+        _REPAIRS: (facts.open_operations, facts.memory, facts.unhealthy, facts.coverage),  # what became of an HSM
         _KEY_STORES: (facts.stores,),
         _BACKUPS: (facts.backups, facts.operations),  # the operations tell whether a cluster is parked
         _CERTIFICATES: (facts.expiries,),

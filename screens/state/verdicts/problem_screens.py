@@ -34,7 +34,7 @@ def screen_of(problem: Problem) -> str:
     """
     if problem.location:
         return "cluster"
-    if problem.topic is StatusTopic.HSM and problem.hsms:
+    if problem.topic in (StatusTopic.HSM, StatusTopic.OPERATION) and problem.hsms:
         return "hsm"
     return _BY_CAUSE.get(problem.cause) or _BY_TOPIC.get(problem.topic, "cluster")
 

@@ -1,4 +1,4 @@
-"""Finds the HSMs that were bought for a faulty one and are needless, because AWS has replaced that too."""
+"""Finds the HSMs that were bought for a faulty one and are needless, because AWS has replaced it or it is back."""
 
 from __future__ import annotations
 
@@ -20,16 +20,28 @@ class LeftOver:
     faulty_id: str
     """The HSM for which it was bought."""
     successor: Hsm
-    """AWS's own replacement of that one."""
+    """AWS's own replacement of that one, or that one itself if it has recovered."""
     is_of_repair: bool
     """Whether a repair has bought it, and so may delete it."""
 
+    @property
+    def is_faulty_hsm_back(self) -> bool:
+        """Whether the faulty HSM has kept its place."""
+        return self.successor.hsm_id == self.faulty_id
 
-def left_over_hsms(situation: Situation) -> Iterator[LeftOver]:
-    """Yield the bought HSMs without which the cluster has its size from before the fault, plus later orders."""
+
+def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Iterator[LeftOver]:
+    """Yield the bought HSMs without which the cluster has its size from before the fault, plus later orders.
+
+    Args:
+        reporting: The HSMs whose health is known. A faulty one keeps its place; the caller judges whether it is well.
+    """
     size = len(existing_hsms(situation.cluster))
+    reporting_by_id = {hsm.hsm_id: hsm for hsm in reporting}
     for purchase in situation.actions.purchases:
-        successor = _successor(purchase, situation) if purchase.faulty_id and purchase.original else None
+        if not (purchase.faulty_id and purchase.original):
+            continue
+        successor = _successor(purchase, situation) or reporting_by_id.get(purchase.faulty_id)
         bought = _bought_hsm(purchase, successor, situation) if successor else None
         if successor and bought and size > _ordered_size(purchase, situation):
             is_of_repair = bool(purchase.replaces)

@@ -625,10 +625,13 @@ def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
     if not left_over.is_of_repair:
         options = {"--update-clients": situation.has_client_hosts}
         remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=situation.cluster.cluster_id, options=options)
-        removal = NextStep(StepAction.REPLACE, f"Remove {left_over.hsm.hsm_id}", "", remove, due=True)
+        says = "To keep it instead, raise min_hsms."
+        removal = NextStep(StepAction.REPLACE, f"Remove {left_over.hsm.hsm_id}", says, remove, due=True)
         return next(iter(changing_cluster_steps(situation)), removal)
     command = situation.repair_command(left_over.faulty_id)
     says = f"That deletes {left_over.hsm.hsm_id} once {left_over.successor.hsm_id} has every key."
+    if left_over.is_faulty_hsm_back:
+        says = f"That keeps {left_over.hsm.hsm_id}, and deletes {left_over.faulty_id}."
     return NextStep(StepAction.REPLACE, "Finish the repair", says, command, due=True)
 
 
