@@ -33,7 +33,7 @@ from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.state.background.background_threads import call, stream
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand
-from hsmctl.screens.state.commands.command_list import CLEAR, FILTER, INJECT, PLAY
+from hsmctl.screens.state.commands.command_list import CLEAR, FILTER, INJECT, NEW, PLAY
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.hints import error_text
@@ -73,14 +73,19 @@ def node_mark(node: LabNode) -> Mark:
 
 
 def topology_lines(lab_state: LabState, width: int) -> Iterator[Spans]:
-    """Draw the client host on the left, the network, and a line for each zone on the right."""
-    host = lab_state.status.client_host
-    options = lab_state.status.options
-    network = options.network if options else "network"
-    client = host.name if host else "no client host"
-    if host is None:
+    """Draw the client hosts on the left, their network, and a line for each zone on the right.
+
+    Several hosts are one part, and so are their links, because a fault does not say which of them it affects.
+    """
+    status = lab_state.status
+    hosts = status.client_hosts or tuple(filter(None, (status.client_host,)))
+    network = status.options.network if status.options else "network"
+    if network == "all":
+        network = pluralize(len({host.network for host in hosts}), "link")
+    client = hosts[0].name if len(hosts) == 1 else pluralize(len(hosts), "client host")
+    if not hosts:
         host_mark = Mark.UNPROVEN
-    elif host.state == "running":
+    elif all(host.state == "running" for host in hosts):
         host_mark = Mark.REPORTED
     else:
         host_mark = Mark.BAD
@@ -227,14 +232,14 @@ _NO_LAB_LINES: tuple[Spans, ...] = (
 
 _NO_HSM_LINES: tuple[Spans, ...] = (
     (("The lab has no HSM yet.", TextRole.STRONG),),
-    keycap("I", "Make a cluster"),
+    keycap("+", "Create a cluster"),
 )
 
 
 class LabScreen(BaseScreen):
     """The lab's HSMs and faults."""
 
-    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, INJECT, CLEAR, PLAY)
+    commands: ClassVar[tuple[UiCommand, ...]] = (*BaseScreen.commands, INJECT, CLEAR, PLAY, NEW)
     reload_seconds = 5.0
     main_commands: ClassVar[tuple[UiCommand, ...]] = (INJECT, CLEAR, PLAY, FILTER)
     own: OwnData[LabState]

@@ -55,8 +55,6 @@ class TableColumn(NamedTuple, Generic[Item]):
     """Whether the table can be sorted by this column."""
     saved: Callable[[Item], Mapping[str, str]] | None = None
     """The names and values written to a saved file, if that is more than the text."""
-    shorten: Callable[[str, int], str] | None = None
-    """Shortens the last span of a cell to a width, if cutting off its end would lose too much."""
 
     @property
     def name(self) -> str:
@@ -73,11 +71,7 @@ class TableColumn(NamedTuple, Generic[Item]):
 
     def cell(self, item: Item, width: int) -> Iterator[Span]:
         """Draw the item's cell in exactly this width."""
-        spans = self.spans(item)
-        if self.shorten:
-            *lead, (text, role) = spans
-            spans = *lead, (self.shorten(text, width - sum(cell_len(part) for part, _ in lead)), role)
-        return fit_spans(spans, width, right=self.align_right)
+        return fit_spans(self.spans(item), width, right=self.align_right)
 
     def head(self, line: int, height: int) -> str:
         """Return one line of a heading that is `height` lines high."""

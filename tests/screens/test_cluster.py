@@ -44,7 +44,7 @@ async def test_what_happened_lately_stands_at_the_cluster_with_what_could_not_be
     world.audit.errors[""] = Unreachable("logs", "no answer", "try again")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("enter")
-        await stage.sees_line("02:05 ▲", "HSM deleted", "alice")
+        await stage.sees_line("02:05 ▲", "Deleted HSM", "alice")
         await stage.sees_line("? Could not read audit log")
 
 

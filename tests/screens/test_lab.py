@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.screens.stage import opened
 from support.world import HSMS, World
 
 from hsmctl.base.settings import Context, ContextKind
-from hsmctl.lab_client.values import LabFault
+from hsmctl.lab_client.values import LabClientHost, LabFault, LabOptions, LabStatus
+from hsmctl.screens.views.lab import LabState, topology_lines
 
 pytestmark = pytest.mark.extended
 
@@ -96,3 +99,22 @@ async def test_the_journal_is_shown_newest_first() -> None:
         assert ["10 min" in rows[1], "× Login refused" in rows[1]] == [True, True]
         await stage.press("down", "d")
         await stage.sees("record 1: login-refused")
+
+
+def test_a_fault_of_one_link_is_not_drawn_on_the_first_host() -> None:
+    host = LabClientHost(name="app1", state="running", address="", port=22, ssh_config="", cli="", network="same-vpc")
+    status = LabStatus(
+        running=True,
+        healthy=True,
+        folder="",
+        endpoint_url=None,
+        env={},
+        clusters=(),
+        nodes=(),
+        options=LabOptions(network="all"),
+        client_host=host,
+        client_hosts=(host, replace(host, name="app2", network="vpn")),
+    )
+    lab = LabState(status=status, faults=(LabFault(name="net-tunnels"),), kinds=(), scenarios=())
+    first_line = "".join(text for text, _ in next(topology_lines(lab, 100)))
+    assert "✓ 2 client hosts ── × 2 links net-tunnels" in first_line

@@ -63,7 +63,7 @@ async def test_a_recorded_check_that_passed_is_not_called_not_checked():
     passed = PastCheck(at=at, scope=CLUSTER, verdict="in sync", says="in sync", exit=0, keys=1, replicas=())
     world.history.record(passed, frozenset())
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
-        await stage.sees("Sync check passed", "checked 5 min ago")
+        await stage.sees("Nothing changed", "checked 5 min ago")
         for key in ("1", "4", "exclamation_mark"):
             await stage.press(key)
             await stage.sees("? CHECKED EARLIER", "The last sync check passed at")

@@ -16,7 +16,6 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
 from hsmctl.screens.state.content.events import event_mark, event_title, read_events
-from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions
@@ -35,27 +34,13 @@ def _world() -> World:
     return world
 
 
-@pytest.mark.parametrize(
-    ("title", "width", "shown"),
-    [
-        ("Key payments-card-issuer-2027-primary generated", 30, "Key payment…-primary generated"),
-        ("Inbound security group rule removed", 30, "Inbound security … removed"),
-        ("Could not authorize security group ingress: denied", 30, "Could not authorize … ingress"),
-        ("Token key deleted (18 times in 24 h)", 17, "Token key deleted"),
-        ("Key payments-card-issuer-2027 deleted (failed)", 36, "Key payment…er-2027 deleted (failed)"),
-    ],
-)
-def test_a_shortened_title_keeps_its_verb(title, width, shown):
-    assert shorten_event(title, width) == shown
-
-
 @pytest.mark.parametrize("tab", ["1", "8"])
 async def test_a_narrow_list_says_what_happened_to_a_long_name(tab):
     world = World()
     world.audit.logs = {HSMS[0]: [logged(0, "CN_CREATE_USER", user="payments_settlement_batch_eu_01")]}
     async with opened(world, size=(70, 24)) as stage:
         await stage.press(tab)
-        await stage.sees_line("Crypto user", "…", " created")
+        await stage.sees_line("Created crypto user")
 
 
 @pytest.mark.parametrize(
@@ -71,15 +56,15 @@ def test_a_rule_that_existed_is_no_failure(error, mark):
 async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
     async with opened(_world(), size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("11-23 02:05:00", "▲ HSM deleted", "alice", "CloudTrail")
+        await stage.sees_line("11-23 02:05:00", "▲ Deleted HSM", "alice", "CloudTrail")
         rows = [line for line in stage.text.splitlines() if "11-23 02:0" in line and "CloudTrail" in line]
-        assert ["HSM deleted" in row for row in rows] == [True, False]
+        assert ["Deleted HSM" in row for row in rows] == [True, False]
         await stage.sees("1 alarm and 2 other events", "e shows 1 session event")
         await stage.press("e")
-        await stage.sees("Login", "crypto_user")
+        await stage.sees("Logged in", "crypto_user")
         await stage.press("e", "w")
         await stage.sees("Alarms from")
-        await stage.misses("HSM added")
+        await stage.misses("Added HSM")
         await stage.press("slash", *"deleted", "enter", "d")
         await stage.sees("192.0.2.7")
 
@@ -89,13 +74,13 @@ async def test_many_of_one_kind_are_one_line_that_unfolds_and_is_searched_whole(
     world.audit.logs[HSMS[0]] += [logged(number, "CN_GENERATE_KEY", user="crypto_user") for number in range(1, 40)]
     async with opened(world, size=(120, 80)) as stage:
         await stage.press("t")
-        await stage.sees_line("► Key generated (39 times)")
+        await stage.sees_line("► Generated key (39 times)")
         await stage.sees("41 other events")
         await stage.press("slash", *"generated", "enter", "enter")
-        await stage.sees_line("▼ Key generated (39 times)")
-        assert sum("Key generated" in line for line in stage.text.splitlines()) >= 39
+        await stage.sees_line("▼ Generated key (39 times)")
+        assert sum("Generated key" in line for line in stage.text.splitlines()) >= 39
         await stage.press("enter")
-        await stage.sees_line("► Key generated (39 times)")
+        await stage.sees_line("► Generated key (39 times)")
 
 
 async def test_silence_of_what_could_not_be_read_is_no_silence() -> None:
@@ -129,7 +114,7 @@ async def test_it_goes_on_by_itself_as_long_as_it_goes_until_now() -> None:
         await stage.sees("1 alarm and 2 other events")
         world.trail.events.append(event("ModifyCluster", CLUSTER, minutes=10.5))
         world.clock.sleep(60)
-        await stage.sees("Cluster settings changed")
+        await stage.sees("Changed cluster settings")
 
 
 async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
@@ -141,7 +126,7 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.pilot.press("ctrl+j")
         await stage.settle()
         await stage.press("t")
-        await stage.sees_line("hsmctl", "Add 1 HSM", "(finished)")
+        await stage.sees_line("hsmctl", "Finished: Add 1 HSM")
         await stage.press("slash", *"finished", "enter", "enter")
         await stage.shows("operation")
         await stage.sees_line("Add 1 HSM", "finished")
@@ -180,9 +165,9 @@ def test_events_are_told_in_words_and_a_failure_never_as_done() -> None:
         replace(event("DeleteHsm", CLUSTER), error="AccessDenied"), CLUSTER, EventSource.CLOUDTRAIL
     )
     assert [event_title(each) for each in (*audit_log_events(HSMS[0], entries, NOW), refused)] == [
-        "Login failed",
-        "Key 0x1c generated",
-        "Password of ops changed",
+        "Could not log in",
+        "Generated key 0x1c",
+        "Changed password of user ops",
         "Could not delete user ops",
         "Could not delete HSM: AccessDenied",
     ]
@@ -199,9 +184,9 @@ def test_what_cloudhsm_does_for_a_new_hsm_is_part_of_one_event_unless_it_failed(
     world.audit.logs = {
         HSMS[1]: [logged(1, "CN_RESTORE_BEGIN"), logged(2, "CN_RESTORE_END"), logged(3, "CN_INIT_DONE", code=1)]
     }
-    assert _told(world) == [("HSM added", 3), ("Failed: HSM initialization finished", 0)]
+    assert _told(world) == [("Added HSM", 3), ("Could not finish HSM initialization", 0)]
     world.trail.events = []
-    assert [title for title, _ in _told(world)][:2] == ["Restore started", "Restore finished"]
+    assert [title for title, _ in _told(world)][:2] == ["Started restore", "Finished restore"]
 
 
 def test_a_network_interface_that_a_person_created_is_an_event_of_its_own() -> None:
@@ -221,7 +206,7 @@ def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
     own_call = replace(call, who=operation.caller)
     later_call = replace(own_call, at=call.at + timedelta(minutes=1))
     joined = join_into_actions([record, own_call, call, later_call], [operation], NOW)
-    assert [event_title(each) for each in joined] == ["HSM deleted", "Delete an HSM (finished)", "HSM deleted"]
+    assert [event_title(each) for each in joined] == ["Deleted HSM", "Finished: Delete an HSM", "Deleted HSM"]
     assert (joined[1].weight, joined[1].parts) == (Importance.CHANGE, (record, own_call))
     (unfinished,) = join_into_actions([record, own_call], [replace(operation, state=OperationState.OPEN)], NOW)
     assert event_mark(unfinished) is Mark.ATTENTION
@@ -251,9 +236,9 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
     opcodes = ["CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"] * 3
     world.audit.logs = {HSMS[0]: [replace(logged(n, opcode), handles=(n + 1,)) for n, opcode in enumerate(opcodes)]}
     lines = event_lines(read_recent_actions(world.hsmctl(), CLUSTER), Size(80, 9))
-    assert ["".join(text for text, _ in line)[9:-10].strip() for line in lines] == [
-        "Token key deleted (3 times in 24 h)",
-        "Key generated (3 times in 24 h)",
+    assert ["".join(text for text, _ in line)[9:].strip() for line in lines] == [
+        "Deleted key (3 times in 24 h)",
+        "Generated key (3 times in 24 h)",
     ]
 
 

@@ -93,7 +93,7 @@ def test_the_label_outlasts_the_next_listing(tmp_path):
     connection.use(KeyLabelCache).remember(CLUSTER, ClusterKeyListing().with_keys("ann", []))
     (deletion,) = connection.use(Timelines).collect(CLUSTER, NOW - HOUR, NOW, 60).happenings
     assert deletion.says == "token key deleted: db-kek (key 0x7)"
-    assert deletion.title == "key db-kek deleted"
+    assert deletion.title == "deleted key db-kek"
 
 
 @pytest.mark.parametrize("content", ["", "{", "[[1]]", "7", '[[1, "a", "b", "c", "d"]]'])

@@ -256,7 +256,7 @@ def _up_lines(result: LabUp, page: Page) -> Iterator[str]:
     ready = f"{Mark.REPORTED.glyph} The lab is ready ({result.seconds:.1f} s)"
     if not result.clusters:
         yield f"{ready}, without a cluster"
-        yield "next: hsmctl --lab ui, then press I to create a cluster"
+        yield "next: hsmctl --lab ui, then press + to create a cluster"
         return
     yield f"{ready}: {', '.join(result.clusters)} is ACTIVE with {pluralize(result.hsms, 'HSM')}"
     if result.pss and page.wide:

@@ -17,12 +17,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
+from itertools import chain
 
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.user import KMS_USER
+from hsmctl.status.rules.event_titles import KEY_DELETED
 from hsmctl.status.rules.timeline import SAME_EVENT_SPAN, EventSource, Importance, TimelineEvent
 
 _SETUP_SPAN = timedelta(minutes=30)
@@ -62,7 +64,7 @@ def join_into_actions(
     events = [_without_harmless_failure(event) for event in events]
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
     reweighted_events = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
-    joined = _with_labelled_keys(_with_follow_ups(reweighted_events))
+    joined = _with_deleted_keys(_with_labelled_keys(_with_follow_ups(reweighted_events)))
     for operation in operations:
         joined = _with_operation(joined, operation)
     return sorted(joined, key=lambda event: event.at)
@@ -81,7 +83,7 @@ def _without_harmless_failure(event: TimelineEvent) -> TimelineEvent:
     """Accept that EC2 refuses a rule which exists, as when a request is repeated because its answer was late."""
     error_code = event.failed.partition(":")[0]
     if error_code.removeprefix("Client.") == "InvalidPermission.Duplicate":
-        return replace(event, failed="", title="security group rule already existed", weight=Importance.CHANGE)
+        return replace(event, failed="", title="already existed: security group rule", weight=Importance.CHANGE)
     return event
 
 
@@ -135,7 +137,7 @@ def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
         cause = causes[position]
         causes[position] = with_parts(cause, (cause, *parts))
         if cause.what == "CN_BACKUP_BEGIN":
-            causes[position] = replace(causes[position], title="backup made")
+            causes[position] = replace(causes[position], title="made backup")
     return causes
 
 
@@ -164,6 +166,24 @@ def _with_labelled_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
             events = [event for event in events if event is not record and event is not entries[0]]
             events.append(with_parts(record, (record, *entries)))
     return events
+
+
+def _with_deleted_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
+    """Join the journal's records of a deleted key, of which a pair has two, and the audit log's entries about it."""
+    deletions: defaultdict[str, list[list[TimelineEvent]]] = defaultdict(list)
+    titles = {event.title for event in events if event.what == KEY_DELETED}
+    others = []
+    for event in sorted(events, key=lambda event: event.at):
+        if event.title not in titles:
+            others.append(event)
+        elif (earlier := deletions[event.title]) and event.at - earlier[-1][0].at <= _STEP_SPAN:
+            earlier[-1].append(event)
+        else:
+            earlier.append([event])
+    for parts in chain.from_iterable(deletions.values()):
+        record = next((part for part in parts if part.what == KEY_DELETED), None)
+        others += [with_parts(record, parts)] if record and len(parts) > 1 else parts
+    return others
 
 
 def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[TimelineEvent]:
@@ -195,7 +215,7 @@ def _is_effect(event: TimelineEvent, operation: Operation, records: Sequence[Tim
     if not any(-SAME_EVENT_SPAN <= record.at - event.at <= _STEP_SPAN for record in records):
         return False
     if event.source is EventSource.JOURNAL:
-        return event.what == "ceremony" or (event.what == KEY_GENERATED and operation.plan.noun == "key")
+        return event.what == "ceremony" or (event.what in (KEY_GENERATED, KEY_DELETED) and operation.plan.noun == "key")
     if event.source is not EventSource.AUDIT:
         return event.who == operation.caller
     if event.what in _KEY_CHANGES:
@@ -213,9 +233,9 @@ def _changed_user(step: Step) -> str | None:
 
 
 def _operation_title(operation: Operation) -> str:
-    title = operation.plan.title
+    title = operation.plan.title[:1].upper() + operation.plan.title[1:]
     if operation.state is not OperationState.OPEN:
-        return f"{title} ({operation.state})"
+        return f"{operation.state}: {title}"
     if operation.error:
-        return f"{title} (failed): {operation.error}"
-    return f"{title} (not finished)"
+        return f"failed: {title}: {operation.error}"
+    return f"not finished: {title}"

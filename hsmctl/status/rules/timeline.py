@@ -38,7 +38,7 @@ from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.session_keys import session_key_entries
 from hsmctl.state.rules.roster import Roster
-from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title
+from hsmctl.status.rules.event_titles import call_title, entry_subject, entry_title, record_title
 
 CLOUDTRAIL_DELAY = timedelta(minutes=15)
 """How long an event may take to appear in CloudTrail."""
@@ -64,14 +64,6 @@ _SERVICE_EVENTS = {
     "RollbackEnd": "HSM type rollback finished",
 }
 """Events that CloudHSM writes about its own work (user guide, get-api-logs)."""
-_INITIALIZATION_TITLES = {
-    "csr fetched": "CSR fetched",
-    "identity verified": "HSM identity verified",
-    "identity UNVERIFIED": "HSM identity was not verified",
-    "InitializeCluster called": "signed certificate sent to AWS",
-    "InitializeCluster accepted": "AWS accepted the signed certificate",
-}
-"""The titles of the stages of an initialization, by the text that the journal stores."""
 
 
 class EventSource(StrEnum):
@@ -118,7 +110,7 @@ class TimelineEvent:
     reference: str = ""
     """How to find it at its source: event id, sequence number, operation id."""
     title: str = ""
-    """What happened, without API names and opcodes; empty if `says` is already free of them."""
+    """What happened, outcome first and without API names and opcodes; empty if `says` is already so."""
     subject: str = ""
     """The key or user that an entry of an audit log is about."""
     is_about_key: bool = False
@@ -203,11 +195,8 @@ def convert_trail_event(event: CloudTrailEvent, cluster_id: str, source: EventSo
         id_prefixes = ("hsm-", "backup-")
     resource_ids = sorted(name for name in event.mentions if name.startswith(id_prefixes))
     says = f"{event.service}:{event.name}"
-    title = call_title(event.name, event.error)
     if event.by_service:
         says += f": {_SERVICE_EVENTS.get(event.name, 'service event')}"
-    if event.by_service and not event.error:
-        title = _SERVICE_EVENTS.get(event.name, title)
     if event.invoked_by and not event.by_service:
         says += f", called by {event.invoked_by}"
     deletes_or_opens = event.name in _ALARMING_OPERATIONS or event.name.startswith(("Authorize", "Revoke"))
@@ -224,7 +213,7 @@ def convert_trail_event(event: CloudTrailEvent, cluster_id: str, source: EventSo
         failed=event.error,
         address=event.address,
         reference=event.event_id,
-        title=title,
+        title=call_title(event.name, event.error, by_service=event.by_service),
         by_cloudhsm=event.invoked_by.startswith("cloudhsm."),
     )
 
@@ -383,14 +372,15 @@ def _convert_gap(hsm_id: str, gap: MissingEntries, now: datetime) -> TimelineEve
     Audit logs can be late, so a recent gap is worded as "lost, or late".
     """
     count = gap.last - gap.first + 1
-    subject = "entry is" if count == 1 else "entries are"
+    noun, verb = ("entry", "is") if count == 1 else ("entries", "are")
     may_still_arrive = now - gap.before < CLOUDTRAIL_DELAY
     reason = "lost, or late" if may_still_arrive else "lost"
     return TimelineEvent(
         at=gap.before,
         source=EventSource.AUDIT,
         what=GAP,
-        says=f"{count} {subject} missing before this: {reason}",
+        says=f"{count} {noun} {verb} missing before this: {reason}",
+        title=f"missing in the audit log: {count:,} {noun} ({reason})",
         who="",
         on=(hsm_id,),
         weight=Importance.ALARM,
@@ -434,6 +424,7 @@ def replacement_events(roster: Roster, until: datetime) -> Iterator[TimelineEven
             source=EventSource.JOURNAL,
             what="hsm-replaced",
             says=says,
+            title=says.replace("AWS replaced", "replaced by AWS:", 1),
             who="CloudHSM",
             on=(old.hsm_id, new.hsm_id),
             grade=Grade.INFERRED,
@@ -503,5 +494,5 @@ def _convert_record(record: Mapping[str, Any], says: str, cluster_id: str, calle
         failed=failed,
         address=str(record.get("source") or ""),
         reference=str(record.get("operation") or ""),
-        title=_INITIALIZATION_TITLES.get(says, ""),
+        title=record_title(record),
     )

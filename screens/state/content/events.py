@@ -7,6 +7,7 @@ keeps them as its `parts`. For example, an operation of hsmctl and the AWS calls
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -15,16 +16,15 @@ from typing import Any
 
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
-from hsmctl.base.pem import from_hex
 from hsmctl.base.text_format import clock_time
 from hsmctl.change.rules.operation import operations
 from hsmctl.connection import Connection
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules.event_actions import KEY_GENERATED, join_into_actions, with_parts
+from hsmctl.status.rules.event_titles import recorded_label
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
-from hsmctl.token.rules.key import text
 
 SOURCES = {
     EventSource.NETWORK: "CloudTrail",
@@ -56,13 +56,19 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
             timeline, looked=(*timeline.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
         )
     events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
-    in_order = sorted(events, key=lambda event: event.at)
+    in_order = sorted(_with_aws_identities(events), key=lambda event: event.at)
     return replace(timeline, happenings=tuple(join_into_actions(in_order, operations(records), since)))
 
 
 def event_title(event: TimelineEvent) -> str:
-    """Return the capitalized text of an event. A failed event is never worded as done."""
+    """Return the capitalized text of an event, which begins with its outcome."""
     return capital(event.title or event.says)
+
+
+def caller_name(event: TimelineEvent) -> str:
+    """Return the last part of the caller's ARN, or else the user; with a question mark if that is a guess."""
+    name = event.who.rpartition("/")[2]
+    return f"{name}?" if event.is_who_inferred else name
 
 
 def event_mark(event: TimelineEvent) -> Mark | None:
@@ -77,6 +83,39 @@ def event_mark(event: TimelineEvent) -> Mark | None:
     if event.what == _CHECK:
         return Mark.REPORTED
     return None
+
+
+def without_repeated_passes(events: Iterable[TimelineEvent]) -> Iterator[TimelineEvent]:
+    """Keep of the passed checks only the first after one that did not pass. `events` are oldest first."""
+    was_passing = True
+    for event in events:
+        if event.what not in (_CHECK, _UNMET_CHECK):
+            yield event
+            continue
+        is_passing = event.what == _CHECK and event.weight is not Importance.ALARM
+        if not is_passing:
+            yield event
+        elif not was_passing:
+            yield event.parts[0] if event.parts else event
+        was_passing = is_passing
+
+
+def _with_aws_identities(events: Sequence[TimelineEvent]) -> Iterator[TimelineEvent]:
+    """Give one operator one name.
+
+    The journal names an AWS identity only for operations, as `PERSON as ARN`. The person's other records get it too,
+    as a guess, unless that person has used several.
+    """
+    identities: defaultdict[str, set[str]] = defaultdict(set)
+    for event in events:
+        person, _, arn = event.who.partition(" as ")
+        if arn:
+            identities[person].add(event.who)
+    for event in events:
+        if event.source is EventSource.JOURNAL and len(identities.get(event.who, ())) == 1:
+            yield replace(event, who=min(identities[event.who]), is_who_inferred=True)
+        else:
+            yield event
 
 
 def _check_events(checks: Sequence[PastCheck], cluster_id: str) -> Iterator[TimelineEvent]:
@@ -102,12 +141,12 @@ def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
     elif differs:
         outcome = "failed"
     else:
-        outcome = "was incomplete"
+        outcome = "incomplete"
     return TimelineEvent(
         at=check.at,
         source=EventSource.JOURNAL,
         what=_CHECK if check.passed or check.is_alarm else _UNMET_CHECK,
-        says=f"{_CHECK} {outcome}",
+        says=f"{outcome}: {_CHECK}",
         who="",
         on=(cluster_id,),
         weight=Importance.ALARM if check.is_alarm else Importance.CHANGE,
@@ -130,7 +169,7 @@ def _key_generation_events(records: Iterable[Mapping[str, Any]], cluster_id: str
                 at=datetime.fromisoformat(str(record["at"])),
                 source=EventSource.JOURNAL,
                 what=KEY_GENERATED,
-                says=f"key {text(from_hex(str(record.get('label'))) or b'without a label')} generated",
+                says=f"generated key {recorded_label(record)}",
                 who=str(record.get("sudo_user") or record.get("os_user") or ""),
                 on=(cluster_id,),
             )

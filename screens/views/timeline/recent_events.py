@@ -16,12 +16,19 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.connection import Connection
-from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.content.events import (
+    SOURCES,
+    caller_name,
+    event_mark,
+    event_title,
+    read_events,
+    without_repeated_passes,
+)
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.event_titles import opcode_title
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
 from hsmctl.status.timeline import Timelines
 
@@ -63,7 +70,7 @@ def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents
 def group_recent_events(timeline: Timeline) -> RecentEvents:
     """Group repeated audit log events, such as key generation, so that they do not crowd out the others."""
     events_by_group: dict[Hashable, list[TimelineEvent]] = {}
-    for position, event in enumerate(timeline.happenings):
+    for position, event in enumerate(without_repeated_passes(timeline.happenings)):
         group_key: Hashable = position
         if event.source is EventSource.AUDIT and event.is_about_key and not event.failed:
             group_key = event.what
@@ -83,22 +90,22 @@ def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Span
     if isinstance(events, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
+    groups = events.groups
     if events.unread:
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(events.unread)}; 8 shows why", TextRole.PLAIN)
-    elif not events.groups:
+    elif not groups:
         yield ((" Nothing changed in the last 24 hours", TextRole.MUTED),)
-    times = [clock_time(events.read_at, group.members[-1].at) for group in events.groups[: room.height]]
+    times = [clock_time(events.read_at, group.members[-1].at) for group in groups[: room.height]]
     time_width = max(map(len, times), default=0)
-    for group, time in zip(events.groups, times, strict=False):
+    for group, time in zip(groups, times, strict=False):
         event = group.members[-1]
         what = _group_text(group, names_resource=room.width >= _MIN_WIDTH_FOR_RESOURCE).replace(
             events.cluster_id, "this cluster"
         )
-        right: Spans = ((f"{SOURCES[event.source]:<10}", TextRole.MUTED),)
-        if who := event.who.rpartition("/")[2]:
-            right = (*fit_spans(((who, TextRole.PLAIN),), _CALLER_WIDTH), SPACE, *right)
+        right: Spans = ()
+        if who := caller_name(event):
+            right = tuple(fit_spans(((who, TextRole.MUTED),), _CALLER_WIDTH, right=True))
         lead = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), SPACE
-        what = shorten_event(what, room.width - sum(len(text) for text, _ in (*lead, SPACE, *right)))
         yield align_left_and_right((*lead, (what, TextRole.PLAIN)), right, room.width)
 
 
@@ -114,7 +121,7 @@ def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> st
     title = event_title(event)
     if len(group.members) > 1:
         if event.is_about_key and not event.failed:
-            title = capital(group.kind)
+            title = capital(opcode_title(event.what))
         return f"{title} ({len(group.members):,} times in 24 h)"
     resources = [name for name in event.on if not name.startswith("cluster-") and name not in title]
     if len(resources) == 1 and (names_resource or event.what.endswith("Hsm")):

@@ -5,7 +5,7 @@ could not be read.
 
 Events are combined in two ways. An *action* is one event that stands for the several source events in its `parts`,
 which only the details list. A *group* (`EventGroup`) is a run of audit log entries of one kind by one user, such as
-"Key generated (40 times)". It takes one row until the user opens it. The HSM screen reuses the rows and columns.
+"Generated key (40 times)". It takes one row until the user opens it. The HSM screen reuses the rows and columns.
 """
 
 from __future__ import annotations
@@ -31,10 +31,9 @@ from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
-from hsmctl.screens.state.content.events import SOURCES, event_mark, event_title, read_events
+from hsmctl.screens.state.content.events import SOURCES, caller_name, event_mark, event_title, read_events
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.state.words.event_text import shorten_event
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -43,6 +42,7 @@ from hsmctl.screens.widgets.facts import finding_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
+from hsmctl.status.rules.event_titles import opcode_title
 from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
 _RESOURCE_WIDTH = 15
@@ -84,10 +84,7 @@ class TimelineRow:
     def what(self) -> str:
         """Return what happened."""
         if self.is_group:
-            if self.last.failed:
-                kind = event_title(self.last)
-            else:
-                kind = capital(self.fold.kind)
+            kind = capital(opcode_title(self.last.what, has_failed=bool(self.last.failed)))
             return f"{kind} ({len(self.fold.members):,} times)"
         return event_title(self.last)
 
@@ -155,11 +152,6 @@ def _time_text(row: TimelineRow) -> str:
     return f"{row.last.at:%m-%d %H:%M:%S}"
 
 
-def _caller_text(row: TimelineRow) -> str:
-    name = row.last.who.rpartition("/")[2]
-    return f"{name}?" if row.last.is_who_inferred else name
-
-
 def _search_text(row: TimelineRow) -> str:
     """Return the text that filters search: all events of a group."""
     events = (part for event in row.fold.members for part in event.parts or (event,))
@@ -190,8 +182,8 @@ def _where_cell(row: TimelineRow) -> Spans:
 
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(heading=("TIME",), text=_time_text, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
-    TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, shorten=shorten_event, width=20, fills=True),
-    TableColumn(heading=("WHO",), text=_caller_text, width=12),
+    TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, width=20, fills=True),
+    TableColumn(heading=("WHO",), text=lambda row: caller_name(row.last), width=12),
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
@@ -336,8 +328,9 @@ class TimelineScreen(ClusterBaseScreen):
 
     def _show_timeline(self, timeline: Timeline | None) -> None:
         if timeline:
-            self._counts = Counter(event.weight for event in timeline.happenings)
-            self.events.show(list(event_rows([*filter(self._is_wanted, timeline.happenings)], self._open_groups)))
+            events = timeline.happenings
+            self._counts = Counter(event.weight for event in events)
+            self.events.show(list(event_rows([*filter(self._is_wanted, events)], self._open_groups)))
             if self._until:
                 until = f"{timeline.until:%m-%d %H:%M}"
             else:

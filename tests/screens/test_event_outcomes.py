@@ -1,0 +1,137 @@
+"""Every event begins with its outcome, says each thing once, and a link that changes is one."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.status.timeline_world import event, logged
+from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+from textual.geometry import Size
+
+from hsmctl.change.rules.operation import OperationState, StepRecord, new_operation
+from hsmctl.change.rules.plan import Step
+from hsmctl.cluster.rules.audit_log import OPCODES
+from hsmctl.screens.state.content.events import caller_name, event_title, read_events
+from hsmctl.screens.views.timeline.recent_events import RecentEvents, event_lines, read_recent_actions
+from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow
+from hsmctl.state.rules.past_check import PastCheck
+from hsmctl.status.rules import event_titles
+from hsmctl.status.rules.event_actions import join_into_actions
+from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.timeline import EventSource, audit_log_events, convert_trail_event, journal_events
+
+pytestmark = pytest.mark.extended
+
+LONG = "payments-card-issuer-2027-primary-" * 3
+RECORD = {"cluster": CLUSTER, "at": NOW.isoformat(), "os_user": "root"}
+DAY = timedelta(days=1)
+
+
+def text(spans):
+    return "".join(part for part, _ in spans)
+
+
+def checked(*exit_codes):
+    """A world with a check in each of the last minutes."""
+    world = World()
+    for minutes, code in enumerate(reversed(exit_codes)):
+        at = NOW - timedelta(minutes=minutes)
+        verdict = {0: "in sync", 1: "not in sync"}.get(code, "unknown")
+        check = PastCheck(at=at, scope=CLUSTER, verdict=verdict, says=verdict, exit=code, keys=1, replicas=())
+        world.history.record(check, frozenset())
+    return world
+
+
+def happenings(world):
+    return read_events(world.hsmctl(), CLUSTER, NOW - DAY, NOW + DAY, 5).happenings
+
+
+def every_event():
+    """Yield each kind of event with long names, and its outcome; None for a verb in the past."""
+    for opcode in (*OPCODES, "CN_NEW"):
+        for code, outcome in ((0, None), (1, "Could not")):
+            (entry,) = audit_log_events(HSMS[0], [logged(1, opcode, user=LONG, code=code)], NOW)
+            assert (opcode in entry.title) == (opcode not in OPCODES)
+            yield entry, outcome
+    yield list(audit_log_events(HSMS[0], [logged(1, "CN_LOGIN"), logged(5, "CN_LOGIN")], NOW))[-1], "Missing"
+    calls = [event(name, CLUSTER, HSMS[0]) for name in (*event_titles._CALL_TITLES, "AssignPrivateIpAddresses")]
+    calls += [event(name, CLUSTER, by_service=True) for name in event_titles._SERVICE_TITLES]
+    for call in calls:
+        yield convert_trail_event(call, CLUSTER, EventSource.CLOUDTRAIL), None
+        yield convert_trail_event(replace(call, error=LONG), CLUSTER, EventSource.CLOUDTRAIL), "Could not"
+    records = [{"kind": kind, "reason": LONG} for kind in event_titles._RECORD_TITLES]
+    records += [
+        {"kind": "ceremony", "what": what} for what in (*event_titles._INITIALIZATION_TITLES, "CSR signed by x")
+    ]
+    records.append({"kind": "key-deleted", "label": LONG.encode().hex()})
+    records += [
+        {"kind": "backup-drill", "result": {"verdict": word, "backup_id": LONG}} for word in ("passed", "failed")
+    ]
+    for recorded in journal_events([RECORD | record for record in records], CLUSTER):
+        yield recorded, "Did not verify" if "UNVERIFIED" in recorded.says else None
+    plan = World().hsmctl().plan("cluster", f"replace {HSMS[0]} of {LONG}, which has failed", three_hsms(), ())
+    for state, error, outcome in (
+        (OperationState.FINISHED, "", "Finished"),
+        (OperationState.REFUSED, LONG, "Refused"),
+        (OperationState.ABANDONED, "", "Abandoned"),
+        (OperationState.OPEN, LONG, "Failed"),
+        (OperationState.OPEN, "", "Not finished"),
+    ):
+        step = StepRecord(number=1, step=Step(action="create-hsm", says="create an HSM"), error=error)
+        operation = replace(new_operation("op-1", plan), state=state, steps=(step,))
+        yield join_into_actions([replace(recorded, reference="op-1")], [operation], NOW)[0], outcome
+    yield from zip(happenings(checked(0, 0, 1, 3)), ("Passed", "Failed", "Incomplete"), strict=True)
+
+
+def test_every_event_keeps_its_outcome_at_every_width():
+    what_column = next(column for column in EVENT_COLUMNS if column.name == "WHAT")
+    for shown, outcome in every_event():
+        title = event_title(shown)
+        if outcome is None:
+            outcome = title.split()[0].removesuffix(":")
+            assert outcome.endswith("ed") or outcome in ("Set", "Sent", "Ran", "Broke", "Done"), title
+        group = EventGroup((replace(shown, who=LONG),))
+        recent = RecentEvents("cluster-other", [group], [], shown.at + DAY)
+        for columns in range(80, 201):
+            (line,) = event_lines(recent, Size(columns - 4, 1))
+            # From the least width that the table gives to the column.
+            cell = what_column.cell(TimelineRow(fold=group), what_column.width + columns - 80)
+            for words in (text(line)[len(" 11-23 02:00 × ") :], text(cell)[len("× ") :]):
+                kept, is_cut, _ = words.partition("…")
+                assert kept.startswith(outcome), (columns, words)
+                assert not is_cut or title.startswith(kept.strip()[: len(title)]), (columns, words)
+
+
+@pytest.mark.parametrize(
+    ("exit_codes", "titles"),
+    [
+        ((0, 0, 0), ["Nothing changed in the last 24 hours"]),
+        ((0, 1, 0, 0), ["02:09 ✓ Passed: sync check", "02:08 × Failed: sync check"]),
+    ],
+)
+def test_the_overview_has_a_pass_only_after_a_failure_and_no_source(exit_codes, titles):
+    lines = event_lines(read_recent_actions(checked(*exit_codes).hsmctl(), CLUSTER), Size(80, 9))
+    assert [text(line).strip() for line in lines] == titles
+
+
+def test_events_keeps_repeated_passes():
+    assert [event_title(shown) for shown in happenings(checked(0, 0))] == [
+        "Passed: sync check (2 times, last at 02:10)"
+    ]
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(1, 1), (60, 2)])
+def test_both_halves_of_a_deleted_pair_are_one_event(seconds, count):
+    world = World()
+    for at in (NOW, NOW + timedelta(seconds=seconds)):
+        world.journal.append("key-deleted", RECORD | {"label": b"tls".hex(), "at": at.isoformat()})
+    assert [event_title(shown) for shown in happenings(world)] == ["Deleted key tls"] * count
+
+
+@pytest.mark.parametrize(("callers", "name"), [(["lab"], "lab?"), (["ann", "bob"], "root")])
+def test_an_operator_has_one_name_unless_the_account_is_shared(callers, name):
+    world = World()
+    world.journal.append("hold-set", RECORD | {"reason": "audit"})
+    for caller in callers:
+        world.journal.append("hold-released", RECORD | {"caller": f"arn:aws:iam::1:user/{caller}"})
+    assert [caller_name(shown) for shown in happenings(world)] == [name, *callers]
