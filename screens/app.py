@@ -48,6 +48,7 @@ from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.state.facts.running_change import RunningChange
     from hsmctl.screens.views.initialization.context_form import ContextCompleted
 
 _THREAD_SWITCH_SECONDS = 0.001
@@ -237,14 +238,32 @@ class HsmctlApp(SessionApp):
         else:
             self.search_themes()
 
+    @property
+    def _own_runs(self) -> list[tuple[RunningChange, ContextSession]]:
+        """The changes that this UI is running, also in contexts that were left."""
+        sessions = (*self._left_sessions, *self.sessions.members)
+        return [(run, session) for session in sessions for run in session.fleet.runs if run.running]
+
+    def action_halt(self) -> None:
+        """Ask whether to stop a change: the selected one, or that of the current cluster, or else the last."""
+        from hsmctl.screens.widgets.stop_window import StopWindow
+
+        screen = self.current_screen
+        runs = self._own_runs
+        selected = [(run, session) for run, session in runs if run.identity == screen.selected_id]
+        cluster_id = screen.cluster.cluster_id if screen.cluster else ""
+        of_cluster = [(run, session) for run, session in runs if run.plan.cluster_id == cluster_id]
+        if runs:
+            run, session = (selected or of_cluster or runs)[-1]
+            self.push_screen(StopWindow(session, run))
+        elif any(session.running for session in self.sessions.members):
+            self.notify("Another process runs that change; stop it there", severity="warning")
+        else:
+            self.notify("No change with steps is running")
+
     async def action_quit(self) -> None:
         """Quit; ask first if changes are still running."""
-        runs = [
-            (run, session.connection.context)
-            for session in (*self._left_sessions, *self.sessions.members)
-            for run in session.fleet.runs
-            if run.running
-        ]
+        runs = [(run, session.connection.context) for run, session in self._own_runs]
         if not (runs or self.background_commands.titles):
             self.exit()
             return

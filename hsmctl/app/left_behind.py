@@ -70,6 +70,11 @@ class LeftBehind:
     check: str | None = None
     """The command that shows it, if there is none to remove it."""
 
+    @property
+    def is_billed(self) -> bool:
+        """Whether it costs money by itself."""
+        return self.cost not in (_NO_PRICE, _ONLY_HSMS)
+
 
 def left_behind(operation: Operation, price: Decimal | None, context: str) -> tuple[LeftBehind, ...]:
     """Return what the steps that were or may have been done leave behind, in the order of removal.

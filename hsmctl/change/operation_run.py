@@ -21,7 +21,7 @@ from datetime import datetime, timedelta
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import next_command
 from hsmctl.aws.errors import CloudHsmRefusal
-from hsmctl.base.clock import Clock
+from hsmctl.base.clock import Clock, raise_if_stopped
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.change.playbook import Playbook, Runner
@@ -111,6 +111,7 @@ class OperationRun:
             record: The step with its state in the journal; `changed` means that an earlier attempt may have changed
                 something.
         """
+        raise_if_stopped()
         runner = _find_runner(self.playbook, record.step)
         step_results = yield from self._earlier_results(record, runner, results)
         if step_results is not None:
@@ -126,6 +127,7 @@ class OperationRun:
                 checked_at = min((began, *check_times.values()))
                 if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_REPEATED:
                     break
+            raise_if_stopped()  # the checks can take minutes
             number = record.number
             self._record("step-started", number=number, action=record.step.action, before=before)
             self._confirm_lock(record)
@@ -359,6 +361,7 @@ def run_without_lock(plan: Plan, playbook: Playbook, clock: Clock) -> Generator[
     """Run the first steps of a plan that need no lock, and return their results by number. Nothing is recorded."""
     results_by_number: dict[int, StepResults] = {}
     for number, step in enumerate(plan.steps, 1):
+        raise_if_stopped()
         runner = playbook.runners.get(step.action)
         if runner is None or runner.needs_lock:
             break

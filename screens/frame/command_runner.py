@@ -8,6 +8,7 @@ is asked to allow changes, unless they are already allowed (the session is *arme
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -18,11 +19,14 @@ from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.state.commands.command_list import CHECK, REFRESH
+from hsmctl.screens.state.commands.command_list import CHECK, FIX, REFRESH
 from hsmctl.screens.state.session.session_group import context_name
 
 if TYPE_CHECKING:
+    from hsmctl.aws.cluster import Cluster
     from hsmctl.screens.widgets.wait_window import WaitWindow
+
+_POLL_SECONDS = 0.1
 
 
 class FormOpened(Message):
@@ -68,9 +72,10 @@ class CommandRunner:
         After a failed MFA code, Refresh asks for a new one and reads everything again. Otherwise, if a cluster's status
         is too old (`old_statuses`), Refresh reads that too.
 
-        Then the first case that applies decides. A change that is not allowed yet asks for permission, and is run again
-        once it has it. A form is opened. A suggested command that opens a screen, from a list of several clusters,
-        opens it for the selected row's cluster. A command of this screen runs here. Any other is handed over.
+        Then the first case that applies decides. Fix waits for the first readings after a start. A change that is not
+        allowed yet asks for permission, and is run again once it has it. A form is opened. A suggested command that
+        opens a screen, from a list of several clusters, opens it for the selected row's cluster. A command of this
+        screen runs here. Any other is handed over.
 
         Args:
             argument: The text that was typed after the command's name.
@@ -93,7 +98,9 @@ class CommandRunner:
         if command.changes or command.form:
             # Cancel any pending move of the cursor, so that the command acts on the row that the user saw.
             screen.table.keep_selection()
-        if command.changes and not screen.session.arming.armed:
+        if command.name == FIX.name and screen.cluster and screen.session.fleet.awaits_first_readings(screen.cluster):
+            self._fix_after_first_readings(screen.cluster)
+        elif command.changes and not screen.session.arming.armed:
             self.when_allowed(partial(self.perform, command, argument, suggested=suggested))
         elif command.form:
             self.open_form(command, argument, suggested=suggested)
@@ -103,6 +110,31 @@ class CommandRunner:
             await screen.app.run_action(command.action(argument), screen)
         else:
             self.hand_over(screen_of(command.name), command, argument, suggested=suggested)
+
+    def _fix_after_first_readings(self, cluster: Cluster) -> None:
+        """Cover the screen until the cluster's problems are known, and open the fix then. Escape cancels."""
+        from hsmctl.screens.widgets.wait_window import WaitWindow
+
+        screen = self._screen
+        session = screen.session
+        window = WaitWindow("Reading the cluster, to find the next step")
+
+        async def first_readings() -> bool:
+            while session.fleet.awaits_first_readings(cluster):  # noqa: ASYNC110 - several workers read them
+                await asyncio.sleep(_POLL_SECONDS)
+            return True
+
+        async def fix_when_read() -> None:
+            try:
+                is_read = await window.wait(first_readings())
+            finally:
+                window.leave()
+            if is_read:
+                screen.call_after_refresh(self.perform, FIX)
+
+        screen.app.push_screen(window)
+        screen.hsmctl_app.look()  # `:stop` may have cancelled them
+        screen.run_worker(fix_when_read(), group="plan", description="")
 
     def hand_over(self, noun: str, command: UiCommand, argument: str, *, suggested: bool = False) -> None:
         """Open the screen named `noun`, and have it run the command.

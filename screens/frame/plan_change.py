@@ -401,11 +401,13 @@ def _notify_result(app: SessionApp, run: RunningChange) -> None:
     The "x" in the text is a key that the user can press.
     """
     result = "Done; x shows the result"
-    if run.error is not None:
+    if run.was_stopped:
+        result = f"Stopped. {run.how_to_continue}"
+    elif run.error is not None:
         result = capital(error_text(run.error))
     if run.risk:
         result = f"{run.risk}. {result}"
-    if run.error is not None or run.risk:
+    if run.risk or (run.error and not run.was_stopped):
         app.notify(result, title=capital(run.title), severity="error", markup=False, timeout=15)
     elif run.results.get(PASSWORD_TEST, LOGIN_WORKS) != LOGIN_WORKS:
         doubt = f"The password is set; {run.results[PASSWORD_TEST]}"

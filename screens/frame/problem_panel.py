@@ -15,7 +15,7 @@ from hsmctl.base.text_format import age, clock_time, list_names
 from hsmctl.screens.state.words.capitals import capital, sentence
 from hsmctl.screens.state.words.problem_count import needing_attention
 from hsmctl.screens.state.words.short_names import cluster_name
-from hsmctl.screens.widgets.column import TableColumn, wrap_spans, wrap_text
+from hsmctl.screens.widgets.column import TableColumn, cut_text, wrap_spans, wrap_text
 from hsmctl.screens.widgets.explained_table import ExplainedTable
 from hsmctl.screens.widgets.glyph import Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.panel import Panel
@@ -83,7 +83,8 @@ class ProblemPanel(Panel):
                 longer = f"{explanation} {remark}".strip()
                 if not explanation or len(wrap_text(longer, width - 3)) <= most_lines:
                     explanation = longer
-        explanation = explanation or problem.next_step.says
+        if not (problem.remedy.repair and problem.remedy.repair.is_running):
+            explanation = explanation or problem.next_step.says
         explanation = whole_clauses(explanation, width - 3, max(most_lines, _CAUSE_LINES))
         spans = ("   ", TextRole.PLAIN), (explanation, TextRole.MUTED)
         lines = wrap_spans(spans, width) if explanation else ()
@@ -159,12 +160,14 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
 
     repair = problem.remedy.repair
     line: Spans = (("   ", TextRole.PLAIN),)
-    is_one_plan = repair and repair.is_running and repair.due_command_is("hsm replace")
-    if repair and repair.progress and not is_one_plan:  # the header counts the steps of that plan
+    if repair and repair.progress:
         line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
     fix = problem_action(problem)
     if repair and repair.is_running:
-        line += ((f"{repair.rows[repair.current].title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))
+        title = repair.due.title if repair.is_one_plan else repair.rows[repair.current].title
+        if width:
+            title = cut_text(title, width - sum(len(text) for text, _ in (*line, *RUNNING)) - 4)
+        line += ((f"{title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))
     elif fix:
         line += keycap("f", fix.title)
     details = keycap("enter", "All steps" if repair and repair.progress else "Details")

@@ -24,10 +24,10 @@ from hsmctl.screens.state.commands.command_list import (
     CLUSTER,
     DISARM,
     FLEET,
+    HALT,
     HELP,
     HSM,
     LINE,
-    OPERATION,
     PAUSE,
     REFRESH,
     TABS,
@@ -36,8 +36,7 @@ from hsmctl.screens.state.commands.command_list import (
 )
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.session.session_group import SessionGroup
-from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.state.words.problem_count import needing_attention, problem_count
+from hsmctl.screens.state.words.problem_count import problem_count
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 
@@ -47,7 +46,6 @@ if TYPE_CHECKING:
 
 _WIDE_HEADER_WIDTH = 100
 """Width from which region and account are shown."""
-_GAUGE_WIDTH = 8
 _ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
 """The end of every key line."""
 
@@ -87,6 +85,8 @@ class ScreenBars:
             for command in screen.current_commands
             if command.can_run_on(screen) and command not in _ALWAYS_SHOWN
         ]
+        if any(run.running for run in screen.hsmctl_app.sessions.fleet.runs):
+            usable.insert(0, HALT)
         self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
         self._update_strip()
 
@@ -161,13 +161,11 @@ def _breadcrumb_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
 
 
 def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
-    """Yield the right side of the header: problems, hold, regions, operations, mode and the age of the data."""
+    """Yield the right side of the header: problems, hold, regions, mode and the age of the data."""
     app = screen.hsmctl_app
     session = screen.session
     sessions = app.sessions
-    running = _running_part(screen, roomy=roomy)
-    is_only_work = bool(sessions.problems) and not needing_attention(sessions.problems)
-    if not (running and is_only_work) and (summary := _problem_summary(sessions)):
+    if summary := _problem_summary(sessions):
         yield Part(summary, ATTENTION)
     if hold := _hold_text(screen, roomy=roomy):
         yield Part(((f" {hold} ", TextRole.WARN_CHIP),), ATTENTION)
@@ -175,8 +173,6 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
     elif sessions.many and roomy:
         yield Part(((f"{sessions.total} regions", TextRole.PLAIN),), FLEET)
-    if running:
-        yield running
     if minutes := session.arming.minutes:
         yield Part(((f" WRITE {minutes} min ", TextRole.WARN_CHIP),), DISARM)
     else:
@@ -203,24 +199,6 @@ def _hold_text(screen: DataScreen, *, roomy: bool) -> str:
     if screen.cluster.cluster_id not in held_ids:
         return ""
     return "ON HOLD" if roomy else "HOLD"
-
-
-def _running_part(screen: DataScreen, *, roomy: bool) -> Part | None:
-    """Return the running change with its progress, or the number of operations if that is not all."""
-    app = screen.hsmctl_app
-    runs = [run for member in app.sessions.members for run in member.running]
-    count = len(runs) + len(app.background_commands.titles)
-    if not count:
-        return None
-    if count > 1 or not runs:
-        words = pluralize(count, "operation") if roomy else f"{count} running"
-        return Part((sign(Mark.PENDING), (f" {words}", TextRole.PLAIN)), OPERATION)
-    from hsmctl.screens.widgets.plot import gauge  # the first frame does not need it
-
-    finished, total = runs[0].progress
-    bar = (SPACE, *gauge(finished / max(1, total), _GAUGE_WIDTH, TextRole.ACCENT)) if roomy else ()
-    step = f" {min(finished + 1, total)}/{total}", TextRole.PLAIN
-    return Part((sign(Mark.PENDING), *bar, step), OPERATION, title=capital(runs[0].title))
 
 
 def _problem_summary(sessions: SessionGroup) -> Spans:

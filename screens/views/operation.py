@@ -34,7 +34,7 @@ from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import ABANDON, DESCRIBE, FILTER, FIX, RESUME
 from hsmctl.screens.state.content.journal_page import JournalPage, read_page
 from hsmctl.screens.state.facts.running_change import RunningChange
-from hsmctl.screens.state.facts.step_counter import numbered_rows, step_count
+from hsmctl.screens.state.facts.step_counter import counted_steps, current_step, position_text
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
@@ -44,7 +44,7 @@ from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wra
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
-from hsmctl.screens.widgets.plan_text import number_labels, plan_lines
+from hsmctl.screens.widgets.plan_text import plan_lines
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.result_window import ResultWindow
 from hsmctl.screens.widgets.table import Table
@@ -87,13 +87,15 @@ class OperationEntry:
     def mark(self) -> Mark:
         """The symbol of its state.
 
-        A running one is PENDING, and otherwise the journal's state decides. Without a journal entry it is BAD after an
-        error, ATTENTION after a nonzero exit code, and else REPORTED, which is a tick.
+        A running one is PENDING, a stopped one ATTENTION, and otherwise the journal's state decides. Without a
+        journal entry it is BAD after an error, ATTENTION after a nonzero exit code, and else REPORTED, which is a tick.
         """
         if self.running:
             return Mark.PENDING
         if self.journaled is not None:
             return self.journaled.state.mark
+        if self.run is not None and self.run.was_stopped:
+            return Mark.ATTENTION
         if self.run is not None and self.run.error:
             return Mark.BAD
         if self.result and self.result.code:
@@ -108,7 +110,7 @@ class OperationEntry:
         if self.journaled is not None:
             return str(self.journaled.state)
         if self.run is not None and self.run.error:
-            return "failed"
+            return "stopped" if self.run.was_stopped else "failed"
         if self.result and self.result.code:
             return f"exit {self.result.code}"
         return "finished"
@@ -159,17 +161,19 @@ class OperationEntry:
 
     @property
     def progress(self) -> str:
-        """Return the numbers of finished steps and of all steps, such as `2/5`."""
-        done, total = step_count(self.plan, self.done)
-        return f"{done}/{total}"
+        """Return the step that it has reached and their number, such as `2/5`; nothing while it runs."""
+        steps = counted_steps(self.plan)
+        if self.running or not steps:
+            return ""
+        return f"{current_step(steps, self.done).number}/{len(steps)}"
 
     def step(self, number: int) -> StepState:
         """Return the state of a step."""
         if self.run is not None:
             return self.run.state(number)
-        if self.journaled:
-            return self.journaled.steps[number - 1].state
-        return StepState.PLANNED
+        state = self.journaled.steps[number - 1].state if self.journaled else StepState.PLANNED
+        is_next = number == self.done + 1 and (self.running or self.interrupted)
+        return StepState.UNCERTAIN if is_next and state is StepState.PLANNED else state
 
 
 def _command_entry(result: BackgroundResult) -> OperationEntry:
@@ -202,6 +206,8 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
         yield from note_lines(sign(Mark.BAD), risk, width)
     if entry.elsewhere:
         yield from note_lines(sign(Mark.PENDING), f"Running {entry.elsewhere}", width)
+    elif entry.run and entry.run.was_stopped:
+        yield from note_lines(sign(Mark.ATTENTION), "Stopped; requests already sent continue", width)
     elif entry.error:
         yield from note_lines(sign(Mark.BAD), entry.error, width)
     elif entry.interrupted:
@@ -216,50 +222,35 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
     """Yield the steps with their actual and usual durations, and a progress bar below the current one.
 
-    One row can stand for several steps of the journal (`step_numbers`), such as a request and the wait for it. A row is
-    UNCERTAIN if it was started and has no result: it is in progress while the operation runs, and gets a warning
-    otherwise. Actual durations are known only for a run in this UI.
+    A step is UNCERTAIN if it was reached and has no result: it is in progress while the operation runs, and gets a
+    warning otherwise. Actual durations are known only for a run in this UI.
 
     Args:
-        after: The number of leading steps to leave out, as the user counts them.
+        after: The number of leading steps to leave out.
     """
-    rows = [row for row in numbered_rows(entry.plan) if row.number > after]
-    labels = number_labels(rows)
-    for row in rows:
-        step = row.step
-        state = row_state([entry.step(number) for number in row.step_numbers])
+    for step in counted_steps(entry.plan)[after:]:
+        state = row_state([entry.step(number) for number in step.step_numbers])
         in_progress = entry.running and state is StepState.UNCERTAIN
-        mark: Mark | None = state.mark
-        if in_progress:
-            mark = Mark.PENDING
-        elif state is StepState.PLANNED:
-            mark = None
-        spent = None
-        if entry.run:
-            durations = [entry.run.time_spent(number, now) for number in row.step_numbers]
-            if any(duration is not None for duration in durations):
-                spent = sum(filter(None, durations), timedelta())
-        usual_text = ""
-        if step.usual and state is not StepState.DONE:
-            usual_text = f"usually {elapsed_text(step.usual)}"
-        spent_text = ""
+        spent = entry.run.time_spent(step, now) if entry.run else None
+        times = []
         if spent is not None:
-            spent_text = _duration_text(spent)
-        times = ", ".join(filter(None, (spent_text, usual_text)))
+            times.append(elapsed_text(spent))
+        if step.usual and state is not StepState.DONE:
+            times.append(f"usually {elapsed_text(step.usual)}")
+        times_text = ", ".join(times)
+        bullet = sign(state.mark)
+        title_role = TextRole.PLAIN
         if in_progress:
-            says_role = TextRole.STRONG
-        elif mark not in (None, Mark.REPORTED):
-            says_role = role(mark)
-        else:
-            says_role = TextRole.PLAIN
-        if mark:
-            bullet = sign(mark)
-        else:
+            bullet = sign(Mark.PENDING)
+            title_role = TextRole.STRONG
+        elif state is StepState.PLANNED:
             bullet = ("○", TextRole.MUTED)
-        lead = SPACE, bullet, (f" {labels[row.step_numbers[0]]}", TextRole.MUTED)
-        first, *more = wrap_spans((*lead, (capital(step.says), says_role)), width - len(times) - 2)
+        elif state is not StepState.DONE:
+            title_role = role(state.mark)
+        lead = SPACE, bullet, (f" {step.number:>2} ", TextRole.MUTED)
+        first, *more = wrap_spans((*lead, (capital(step.title), title_role)), width - len(times_text) - 2)
         times_role = TextRole.STRONG if in_progress else TextRole.MUTED
-        yield align_left_and_right(first, ((times, times_role),), width)
+        yield align_left_and_right(first, ((times_text, times_role),), width)
         yield from more
         if in_progress and spent is not None and step.usual:
             yield _time_bar(spent / step.usual, width)
@@ -339,6 +330,8 @@ class OperationScreen(BaseScreen):
         self._other_processes: dict[str, str] = {}
         self._error: HsmctlError | None = None
         self._read_at: datetime | None = None
+        self._runs_seen = len(session.fleet.runs)
+        """The number of this UI's changes when the screen was last opened."""
         self.operations: Table[OperationEntry] = Table(
             self._columns(), lambda entry: entry.operation_id, id="operations"
         )
@@ -385,6 +378,14 @@ class OperationScreen(BaseScreen):
         super().on_mount()
         self.read()
 
+    def come_back(self) -> None:
+        """Select the change that is running, or else one that was made since the last visit."""
+        super().come_back()
+        runs = self.session.running or self.session.fleet.runs[self._runs_seen :]
+        self._runs_seen = len(self.session.fleet.runs)
+        if runs:
+            self.operations.select_when_listed(runs[-1].identity)
+
     def show(self) -> None:
         """Combine running changes with the journal, newest first."""
         empty_text: Sequence[Spans]
@@ -394,6 +395,8 @@ class OperationScreen(BaseScreen):
             empty_text = error_lines(self._error, self.size.width, self.runnable)
         self.operations.set_empty_text(empty_text)
         self.operations.show(self._entries())
+        if self.operations.is_selection_gone and self.session.running and self.operations.rows.shown:  # it got an id
+            self.operations.select(self.operations.rows.shown[0].operation_id)
         self.verdict.draw(self._verdict)
         self.detail.draw(self._detail)
 
@@ -452,8 +455,9 @@ class OperationScreen(BaseScreen):
             return error_details(entry.run.error, self.runnable)
         if entry.result:
             return capital(entry.plan.title), _output_lines(entry.result)
-        done, total = step_count(entry.plan, entry.done)
-        state = ("State", f"{entry.state}, {done} of {pluralize(total, 'step')} done")
+        state = ("State", entry.state)
+        if entry.done < len(entry.plan.steps):
+            state = ("State", f"{entry.state}, at {position_text(entry.plan, entry.done)}")
         wording = PlanWording(cluster_id=entry.plan.cluster_id or "", context=self.session.connection.context)
         lines = [*fact_lines((state, *operation_facts(entry))), (), *plan_lines(entry.plan, wording, width)]
         if entry.journaled and (entry.interrupted or entry.journaled.state is OperationState.ABANDONED):
@@ -525,7 +529,7 @@ class OperationScreen(BaseScreen):
         account = self.session.fleet.account
         journaled = {operation.operation_id: operation for operation in self._journaled}
         # A resumed operation ran more than once: the last run has the current state.
-        runs = {run.operation_id or f"{run.began.isoformat()} {run.plan.title}": run for run in self.session.fleet.runs}
+        runs = {run.identity: run for run in self.session.fleet.runs}
         entries = [
             OperationEntry(
                 operation_id=name,
@@ -582,9 +586,9 @@ class OperationScreen(BaseScreen):
             return [*lines, *_output_lines(entry.result)]
         now = self.session.connection.clock.now()
         steps = list(step_lines(entry, now, room.width))
-        done, _ = step_count(entry.plan, entry.done)
+        done = current_step(counted_steps(entry.plan), entry.done).number - 1 if steps else 0
         if entry.running and done > 1 and len(lines) + len(steps) > room.height:  # keep the current step in sight
-            folded = SPACE, sign(Mark.REPORTED), (f"    {done} steps done", TextRole.MUTED)
+            folded = SPACE, sign(Mark.REPORTED), (f"    Steps 1 to {done}", TextRole.MUTED)
             steps = [folded, *step_lines(entry, now, room.width, after=done)]
         if lines:
             lines.append(())

@@ -45,7 +45,6 @@ from hsmctl.screens.state.verdicts.signs import (
 )
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
-from hsmctl.screens.views.cluster.details import change_lines
 from hsmctl.screens.views.timeline.recent_events import read_recent_events
 from hsmctl.screens.widgets.approval_text import approval_dots, signature_lines, time_left_span
 from hsmctl.screens.widgets.banner import verdict_lines
@@ -413,10 +412,9 @@ class UserScreen(ClusterBaseScreen):
         return [part for line in self._quorum_pane_lines() for part in wrap_spans(line, room.width)]
 
     def _quorum_pane_lines(self) -> Iterator[Spans]:
-        """Yield the running changes, the approval file, open tokens, needed approvals, and approvers."""
+        """Yield the approval file, open tokens, needed approvals, and approvers."""
         listing = self.own.value
         now = self.session.connection.clock.now()
-        yield from change_lines(self.fleet.runs, self.cluster)
         if self._bundle is not None:
             approvers = []
             if listing:

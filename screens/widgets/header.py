@@ -19,14 +19,10 @@ from textual.widget import Widget
 
 from hsmctl.base.text_format import shorten
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.widgets.column import cut_text
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, content
 
 _MIN_NAME_WIDTH = 7
 """The width below which a name in the header is not shortened."""
-_MIN_TITLE_WIDTH = 12
-_USUAL_TITLE_WIDTH = 26
-"""So much of a title matters more than the optional parts on the right."""
 
 
 class Part(NamedTuple):
@@ -40,12 +36,10 @@ class Part(NamedTuple):
     command: UiCommand | None = None
     is_optional: bool = False
     """Whether it is left out before a name is shortened."""
-    title: str = ""
-    """On the right side: a text after the first span, shown as far as there is room."""
 
 
 class Header(Widget):
-    """Context, region and cluster on the left; problems, operations, mode and the age of the data on the right."""
+    """Context, region and cluster on the left; problems, mode and the age of the data on the right."""
 
     def __init__(self, resized: Callable[[], None]) -> None:
         """Create the header. `resized` is called when its width changes, to supply texts that fit."""
@@ -72,9 +66,6 @@ class Header(Widget):
         right: list[Part] = []
         for part in self._right:
             right += [_gap(3)._replace(is_optional=part.is_optional), part]
-        title_width = min(_USUAL_TITLE_WIDTH, sum(len(part.title) for part in right))
-        if title_width and _width((*left, *right)) + title_width + 1 >= self.size.width:
-            right = [part for part in right if not part.is_optional]
         for side in (left, right):
             if _width((*left, *right)) >= self.size.width:
                 side[:] = [part for part in side if not part.is_optional]
@@ -84,8 +75,6 @@ class Header(Widget):
             if excess > 0 and part.command:
                 short_name = shorten(name, max(_MIN_NAME_WIDTH, len(name) - excess))
                 left[index] = part._replace(spans=((short_name, name_role), *part.spans[1:]))
-        spare = self.size.width - _width((*left, *right)) - 1
-        right = [_with_title(part, spare) for part in right]
         self._drawn = [*left, _gap(self.size.width - _width((*left, *right)) - 1), *right]
         return content([[span for part in self._drawn for span in part.spans]])
 
@@ -95,13 +84,6 @@ class Header(Widget):
         clicked = next((part for part, end in zip(self._drawn, ends, strict=True) if event.x < end), None)
         if clicked and clicked.command:
             self.post_message(KeyLine.Chosen(clicked.command))
-
-
-def _with_title(part: Part, room: int) -> Part:
-    if not part.title or room < _MIN_TITLE_WIDTH:
-        return part
-    title = cut_text(f" {part.title}", room), TextRole.STRONG
-    return part._replace(spans=(part.spans[0], title, *part.spans[1:]))
 
 
 def _gap(width: int) -> Part:

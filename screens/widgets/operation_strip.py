@@ -13,6 +13,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text, pluralize
 from hsmctl.screens.state.commands.command_list import OPERATION
 from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.column import align_left_and_right, cut_text
 from hsmctl.screens.widgets.detail import Detail
@@ -20,8 +21,9 @@ from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
 
 _MOST_LINES = 2
-_MIN_STEP_WIDTH = 16
-"""Columns from which the text of the step is shown."""
+_MIN_TITLE_WIDTH = 16
+_USUAL_TITLE_WIDTH = 28
+"""So much of a title, a verb and an id, matters more than the text of the step."""
 
 
 class OperationStrip(Detail):
@@ -53,26 +55,25 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     """Return an operation's title, its current step, and that step's elapsed and usual time.
 
     While the step waits for quorum approvals (`approval_request`), its last progress message replaces the position and
-    the step's description.
+    the step's title.
     """
-    steps = run.plan.steps
-    # Steps count from 1. Between two steps, and before the first, the next one is shown.
-    number = max(run.number, min(run.done + 1, len(steps)))
-    step = steps[number - 1]
-    spent = run.time_spent(number, now) or timedelta()
-    times = elapsed_text(timedelta(seconds=int(spent.total_seconds())))
+    step = current_step(counted_steps(run.plan), run.done)
+    spent = run.time_spent(step, now) or timedelta()
+    times = elapsed_text(spent)
     times_role = TextRole.PLAIN
     if step.usual:
         times += f", usually {elapsed_text(step.usual)}"
         if spent > step.usual:
             times_role = TextRole.WARN
+    if run.stop_request.is_set():
+        times = "stopping"
+        times_role = TextRole.WARN
     count = f"  {run.position}"
+    step_text = f": {step.title}"
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
+        step_text = ""
     room = width - len("● ") - len(count) - len(times) - 2
-    title = cut_text(capital(run.title), max(_MIN_STEP_WIDTH, room))
-    step_text = ""
-    if room - len(title) > _MIN_STEP_WIDTH and not run.approval_request:
-        step_text = f": {step.says}"
+    title = cut_text(capital(run.title), max(_MIN_TITLE_WIDTH, min(room, _USUAL_TITLE_WIDTH), room - len(step_text)))
     left = sign(Mark.PENDING), (f" {title}", TextRole.STRONG), (count, TextRole.PLAIN), (step_text, TextRole.MUTED)
     return align_left_and_right(left, ((times, times_role),), width)

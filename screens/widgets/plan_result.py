@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hsmctl.base.marks import Mark
-from hsmctl.base.text_format import pluralize
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
@@ -23,5 +22,4 @@ def result_lines(run: RunningChange) -> Iterator[Spans]:
         return
     yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
     if run.operation_id:
-        progress = f"Stopped after {run.done} of {pluralize(len(run.plan.steps), 'step')}"
-        yield ((f"  {progress}; esc, then x shows them", TextRole.MUTED),)
+        yield ((f"  Stopped at {run.position}; esc, then x shows the steps", TextRole.MUTED),)

@@ -5,13 +5,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
-from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair
+from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair, RepairRow
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
@@ -20,16 +22,19 @@ RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
 
-    A height of 0 means no limit. If the rows do not fit, only the current one is shown.
+    A height of 0 means no limit. If the rows do not fit, only the current one is shown. If one plan takes all steps,
+    the due action is the only row.
 
     If the due action is the current row's own, its `f` key stands in that row. Otherwise the action is described in
     full, and its key stands below the notes. Neither `f` nor `Y` is offered while AWS is creating or deleting an HSM
     for the step (`is_running`).
     """
     due = repair.due
-    rows = [_step_line(repair, position, room.width) for position in range(len(repair.rows))]
+    if repair.is_one_plan:
+        repair = replace(repair, rows=(RepairRow(due.title or "Next step", is_done=False),), current=0)
+    rows = [line for position in range(len(repair.rows)) for line in _step_lines(repair, position, room.width)]
     if 0 < room.height < len(rows):
-        rows = [rows[repair.current]]
+        rows = _step_lines(repair, repair.current, room.width)
     is_own_step = due.title in ("", repair.rows[repair.current].title)
     notes = [due.says if is_own_step else due.sentence]
     keys: Spans = ()
@@ -71,21 +76,23 @@ def _past_step_line(text: str, *, is_done: bool) -> Spans:
     return SPACE, (f"–{text}", TextRole.MUTED)
 
 
-def _step_line(repair: Repair, position: int, width: int) -> Spans:
-    """Return one row of the checklist: past, current or still to come.
+def _step_lines(repair: Repair, position: int, width: int) -> list[Spans]:
+    """Return one row of the checklist: past, current or still to come. Only the current one is wrapped.
 
     A row before the current one that was not done gets a dash. Rows are numbered only if there are several, which is
     when `repair.progress` is not empty.
     """
     title, is_done = repair.rows[position]
-    text = f" {position + 1}  {title}" if repair.progress else f" {title}"
+    label = f" {position + 1}  " if repair.progress else " "
     if position == repair.current:
         right: Spans = ()
         if repair.is_running:
             right = RUNNING
         elif repair.due.command and repair.due.title in ("", title):
             right = ((" f ", TextRole.KEYCAP),)
-        return align_left_and_right((SPACE, ("●", TextRole.HEADING), (text, TextRole.STRONG)), right, width)
+        spans = SPACE, ("●", TextRole.HEADING), (label, TextRole.STRONG), (title, TextRole.STRONG)
+        first, *more = wrap_spans(spans, width - sum(len(text) for text, _ in right) - 2)
+        return [align_left_and_right(first, right, width), *more]
     if is_done or position < repair.current:
-        return _past_step_line(text, is_done=is_done)
-    return SPACE, (f"○{text}", TextRole.MUTED)
+        return [_past_step_line(label + title, is_done=is_done)]
+    return [(SPACE, (f"○{label}{title}", TextRole.MUTED))]

@@ -5,11 +5,10 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from support.screens.stage import NEVER, opened, staged
-from support.world import HSMS, World, lab_context
+from support.world import HSMS, NOW, World, lab_context
 
 from hsmctl.base.errors import Denied, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
@@ -19,6 +18,8 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.screens.state.commands.check_arguments import check_options
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.facts.watched_repairs import with_running_plan
 from hsmctl.status.rules.problem import Cause
 
 PROD = Context(
@@ -83,11 +84,12 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
 
 
 def assert_that_a_running_repair_needs_no_release(session):
+    steps = (Step(action=ClusterAction.FINISH_REPAIR, says="check the cluster"),)
+    run = RunningChange(plan=session.connection.plan("cluster", "repair", None, steps), began=NOW)
     (problems,) = session.fleet.problems.values()
     held = next(problem for problem in problems if problem.cause is Cause.HELD)
-    plan = SimpleNamespace(steps=[Step(action=ClusterAction.FINISH_REPAIR, says="check the cluster")])
-    repair = session._facts.repairs.with_remaining_steps(held, [plan]).remedy.repair
-    assert repair.rows[repair.current :] == (("Check the cluster", False),)
+    repair = with_running_plan(held, [run]).remedy.repair
+    assert repair.rows == (("Check the cluster", False),)
     assert repair.is_running
 
 

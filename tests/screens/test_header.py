@@ -1,4 +1,4 @@
-"""The header shows running changes and holds, and counts no planned work. Footers offer the daily jobs."""
+"""The bars show running changes and holds, and counts no planned work. Footers offer the daily jobs."""
 
 import asyncio
 from contextlib import suppress
@@ -93,13 +93,13 @@ def test_an_open_cluster_is_unsafe_once_its_activation_stalls_or_dies(tmp_path):
     assert words == ["changing", "unsafe", "unsafe"]
 
 
-def test_the_header_shows_the_progress_of_a_colleague(tmp_path):
+def test_the_strip_shows_the_progress_of_a_colleague(tmp_path):
     world = JOB_BY_NAME[NEW_CLUSTER].prepare(tmp_path)
     headers = []
 
     async def look():
         async with staged(colleague(world), (140, 40), every=NEVER) as stage:
-            await stage.sees_line("● Bring up staging", "━─", "7/10", "read-only")
+            await stage.sees_line("● Bring up staging", "step 7 of 10")
             headers.append(stage.line("read-only"))
 
     interrupt_before_activation(world, lambda: asyncio.run(look()))
@@ -185,18 +185,17 @@ def repair_at(current, verb, **fields):
     return Remedy(repair=Repair(subject="kek", faulty_ids=HSMS[:1], rows=rows, current=current, due=due, **fields))
 
 
-@pytest.mark.parametrize("problem", [pending(cause=Cause.COPYING), pending(remedy=repair_at(6, "sync check"))])
+@pytest.mark.parametrize(
+    "problem", [pending(cause=Cause.COPYING), pending(remedy=repair_at(6, "sync check", awaits_last_check=True))]
+)
 def test_a_key_counts_until_it_was_seen_on_every_hsm(problem):
     assert needing_attention([problem]) == [problem]
 
 
-@pytest.mark.parametrize(
-    ("verb", "is_running", "is_counted"),
-    [("hsm replace", True, False), ("hsm replace", False, True), ("hsm add", True, True)],
-)
-def test_only_the_header_counts_the_steps_of_a_running_replacement(verb, is_running, is_counted):
-    line = problem_keys(pending(remedy=repair_at(3, verb, is_running=is_running)), 80)
-    assert any("Step 4 of 7" in text for text, _ in line) is is_counted
+@pytest.mark.parametrize("is_one_plan", [True, False])
+def test_single_steps_are_counted_only_if_they_are_the_advice(is_one_plan):
+    line = problem_keys(pending(remedy=repair_at(3, "hsm add", is_one_plan=is_one_plan)), 80)
+    assert any("Step 4 of 7" in text for text, _ in line) is not is_one_plan
 
 
 async def test_the_worst_hsm_of_a_card_is_first():

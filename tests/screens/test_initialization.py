@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -25,7 +24,6 @@ from hsmctl.screens.state.facts.cluster_progress import ClusterProgress
 from hsmctl.screens.state.facts.cluster_progress import Stage as ClusterStage
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.known_facts import KnownFacts
-from hsmctl.screens.views.initialization.steps import count_line
 from hsmctl.state.rules.initialization import Initialization
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.status import cluster_status
@@ -222,17 +220,11 @@ async def _step(stage: Stage, title: str) -> None:
     await stage.settle()
 
 
-@pytest.mark.parametrize(("width", "shown"), [(22, "3 of 10 ~24 min left"), (40, "3 of 10 done about 24 min left")])
-def test_the_count_of_steps_is_not_cut_for_the_estimate(width: int, shown: str) -> None:
-    line = "".join(text for text, _ in count_line(3, 10, timedelta(minutes=24), width))
-    assert " ".join(line.split()) == shown
-
-
 def test_an_activated_cluster_is_not_judged_by_the_backups_from_before() -> None:
     before = Facts(cluster=replace(three_hsms(), state=ClusterState.UNINITIALIZED), at=NOW, backups=Ok(()))
     known = KnownFacts()
     known.take([cluster_status(before)], {})
-    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW, frozenset())
+    fleet = known.judge(FleetState(account="", region="", clusters=(three_hsms(),)), aws_context(), NOW, ())
     assert fleet.problems[CLUSTER] == ()
     assert CLUSTER not in fleet.statuses
 

@@ -92,7 +92,7 @@ def test_a_change_that_failed_says_why_and_how_far_it_got():
     run = RunningChange(plan=plan, began=NOW, operation_id="1", done=1, error=Conflict("refused", "it is in use", ""))
     why, progress = (line[-1][0].strip() for line in result_lines(run))
     assert why == "Refused: it is in use"
-    assert progress.startswith("Stopped after 1 of 2 steps")
+    assert progress.startswith("Stopped at step 2 of 2")
 
 
 async def test_the_export_of_a_secret_key_leads_to_wrap_if_it_is_extractable(tmp_path):

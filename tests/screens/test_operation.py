@@ -23,6 +23,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.facts.running_change import RunningChange, with_event
+from hsmctl.screens.state.facts.step_counter import counted_steps
 from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 
@@ -200,7 +201,7 @@ async def test_a_cancelled_change_says_so(tmp_path: Path) -> None:
         await stage.sees("cancelled; nothing was changed")
 
 
-async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Path) -> None:
+async def test_it_goes_on_wherever_one_looks_and_the_strip_says_so(tmp_path: Path) -> None:
     world, go = World(), Event()
     wait = world.clock.sleep
     world.clock.sleep = lambda seconds: (go.wait(10), wait(seconds))[1]  # type: ignore[method-assign]
@@ -211,7 +212,6 @@ async def test_it_goes_on_wherever_one_looks_and_the_header_says_so(tmp_path: Pa
         await stage.enter("add")
         await stage.sees("Create an HSM")
         await stage.pilot.press("right", "enter")
-        await stage.sees_line("● ", "──────── 1/2", "WRITE")
         await stage.sees_line("● Add 1 HSM to", "step 1 of 2")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")
@@ -279,7 +279,7 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
 def test_the_current_step_shows_its_time_against_the_usual_one() -> None:
     began = World().clock.now()
     plan = replace(_plan(), steps=(Step(action=ClusterAction.WAIT_HSM, says="wait", usual=timedelta(minutes=6)),))
-    run = RunningChange(plan=plan, began=began, number=1, step_began=began)
+    run = RunningChange(plan=plan, began=began, step_began=began)
     for minutes, end in ((3, "━─"), (9, "longer than usual")):
         lines = step_lines(OperationEntry(operation_id="a", plan=plan, run=run), began + timedelta(minutes=minutes), 60)
         step, bar = ("".join(text for text, _ in line) for line in lines)
@@ -289,5 +289,5 @@ def test_the_current_step_shows_its_time_against_the_usual_one() -> None:
 
 def test_the_time_of_a_step_runs_while_its_safety_checks_wait() -> None:
     began = World().clock.now()
-    run = with_event(RunningChange(plan=_plan(), began=began, number=1), StepDone(1, {}), began)
-    assert run.time_spent(2, began + timedelta(minutes=2)) == timedelta(minutes=2)
+    run = with_event(RunningChange(plan=_plan(), began=began), StepDone(1, {}), began)
+    assert run.time_spent(counted_steps(run.plan)[0], began + timedelta(minutes=2)) == timedelta(minutes=2)

@@ -27,7 +27,7 @@ CREATE = Step(action=ClusterAction.CREATE_CLUSTER, says="create it")
 PLAN = Plan(title="add", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=(CREATE,))
 
 
-@pytest.mark.parametrize(("hsms", "numbers"), [(2, [1, 2, 3]), (11, [1, *[2] * 11])])
+@pytest.mark.parametrize(("hsms", "numbers"), [(2, [1, 2, 2]), (11, [1, *[2] * 11])])
 def test_a_plan_that_skips_phases_skips_no_number(hsms, numbers):
     more = (
         Step(action=ClusterAction.CREATE_HSM, says="", inputs={"name": str(name)}) for name in range(100, 100 + hsms)
@@ -93,7 +93,7 @@ async def test_the_wizard_numbers_a_restore_as_its_plan_does(tmp_path):
     world.journal.append("operation-started", {"operation": "01A", "plan": plan})
     async with staged(connection, (120, 40)) as stage:
         stage.app.go("ceremony", None)
-        await stage.sees("Left at step 1", "1 Cluster", "2 More AZs", "0 of 2 done")
+        await stage.sees("Left at step 1", "1 Cluster", "2 More AZs")
         assert "Verify hardware" not in stage.text
 
 

@@ -65,9 +65,7 @@ def test_the_strip_has_title_step_and_times(width: int) -> None:
     plan = Plan(
         title=f"add 1 HSM to {CLUSTER}", region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps
     )
-    run = RunningChange(
-        plan=plan, began=NOW, cluster_name="pay", operation_id="01KAT", number=2, step_began=NOW, done=1
-    )
+    run = RunningChange(plan=plan, began=NOW, cluster_name="pay", operation_id="01KAT", step_began=NOW, done=1)
     lines = strip_lines([run] * 3, ["sync check"], NOW + timedelta(minutes=3), width)
     first, others = ("".join(text for text, _ in line) for line in lines)
     assert " ".join(first.split()) == "● Add 1 HSM to pay step 2 of 2: wait 3 min, usually 6 min"
@@ -76,7 +74,7 @@ def test_the_strip_has_title_step_and_times(width: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("holder", "shown"), [(os.getpid() + 1, [(2, 1)]), (os.getpid(), []), (None, [])], ids=["other", "own", "none"]
+    ("holder", "shown"), [(os.getpid() + 1, [1]), (os.getpid(), []), (None, [])], ids=["other", "own", "none"]
 )
 async def test_an_operation_of_another_process_is_shown_while_it_is_known_to_run(holder, shown) -> None:
     world = with_operation(World(), CLUSTER)
@@ -85,7 +83,7 @@ async def test_an_operation_of_another_process_is_shown_while_it_is_known_to_run
     session = ContextSession(connection, lambda _: None)
     await session.look()
     await session.read_unfinished()
-    assert [(run.number, run.done) for run in session.running] == shown
+    assert [run.done for run in session.running] == shown
     world.clock.sleep(121)
     assert session.running == ()
 
@@ -137,6 +135,6 @@ def test_a_narrow_strip_keeps_the_id_at_the_start_of_a_title() -> None:
     title = "replace hsm-abcdefghijk of payments because it lacks the key pin-block-004"
     steps = (Step(action="a", says="wait", usual=timedelta(minutes=6)),)
     plan = Plan(title=title, region=REGION, account=ACCOUNT, made_at=NOW, cluster_id=CLUSTER, steps=steps)
-    run = RunningChange(plan=plan, began=NOW, operation_id="01KAT", number=1, step_began=NOW)
+    run = RunningChange(plan=plan, began=NOW, operation_id="01KAT", step_began=NOW)
     (line,) = strip_lines([run], [], NOW, 80)
     assert "Replace hsm-abcdefghijk of" in "".join(text for text, _ in line)

@@ -189,6 +189,16 @@ main()
 """A program that runs hsmctl and closes its standard input on SIGUSR1; the next opened file must not take its place."""
 
 
+def test_it_draws_on_the_terminal_although_standard_error_is_redirected(tmp_path: Path) -> None:
+    shell = f"exec {sys.executable} -m hsmctl ui 2>{tmp_path}/errors"
+    with running(tmp_path, closing=f"import os; os.execvp('sh', ['sh', '-c', {shell!r}])") as terminal:
+        terminal.until(b"hsmctl")
+        os.write(terminal.fd, b"q")
+        assert terminal.ended() == 0
+        assert restored(terminal.seen)
+    assert (tmp_path / "errors").read_bytes() == b""
+
+
 @pytest.mark.parametrize("how", ["closed", "empty"])
 def test_without_standard_input_it_does_not_begin(tmp_path: Path, how: str) -> None:
     shell = "exec {} -m hsmctl ui {}".format(sys.executable, "<&-" if how == "closed" else "</dev/null")

@@ -11,7 +11,8 @@ import os
 import re
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
@@ -129,12 +130,12 @@ def noun(
         _sign_in(session, contexts)
         picture = partial(screens.screenshot, session, ui, line, size=size, keys=split_names(keys), **scope)
         return _save_screenshot(session, file, picture)
-    if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
+    if sys.stderr is None or not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout)):
         raise UsageError(
             "ui", "it needs a terminal", Command("status", cluster=SAME_CLUSTER) + " shows problems without one"
         )
     start_missing_lab(session)
-    with _open_log(folders(session.environ).state_folder) as stream:
+    with _open_log(folders(session.environ).state_folder) as stream, _errors_on_terminal():
         session.log_to(stream)
         if callable(signal.getsignal(signal.SIGINT)):
             signal.signal(signal.SIGINT, signal.default_int_handler)  # asyncio replaces only this handler by its own
@@ -144,6 +145,20 @@ def noun(
                 return int(code)
         _sign_in(session, contexts)
         return int(screens.run(session, ui, words=words, **scope))
+
+
+@contextmanager
+def _errors_on_terminal() -> Iterator[None]:
+    """Undo a redirection of standard error for the `with` block, because Textual draws there."""
+    sys.stderr.flush()
+    redirected = os.dup(2)
+    if not os.isatty(2):
+        os.dup2(1, 2)
+    try:
+        yield
+    finally:
+        os.dup2(redirected, 2)
+        os.close(redirected)
 
 
 def _sign_in(session: Session, contexts: str) -> None:

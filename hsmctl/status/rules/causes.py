@@ -19,8 +19,6 @@ from datetime import datetime
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import list_names
-from hsmctl.change.rules.plan import Plan
-from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.host.rules.mtls import ANCHOR_EXPIRED, CERTIFICATE_EXPIRED
 from hsmctl.state.rules.certificates import CertificateKind
 from hsmctl.state.rules.observation import RECENT
@@ -29,12 +27,6 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTo
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind
 
-_COMMANDS_BY_ACTION: dict[str, str] = {
-    ClusterAction.CREATE_HSM: "hsm add",
-    ClusterAction.DELETE_HSM: "hsm remove",
-    ClusterAction.FINISH_REPAIR: "hsm replace",
-}
-"""The command that each action of a running plan stands for in the list of a repair's steps."""
 _TRANSIENT_CAUSES = (Cause.STATE, Cause.NO_METRIC, Cause.CHANGING)
 """The causes of pending problems that are expected while HSMs are added or removed."""
 
@@ -171,20 +163,13 @@ def _is_hold_for(problem: Problem, key_problem: Problem, facts: Facts) -> bool:
     return facts.actions.is_hold_for_keys or bool(since and problem.as_of and problem.as_of >= since)
 
 
-def adjust_for_repairs(
-    problems: Iterable[Problem], now: datetime, running: Sequence[Plan] = (), *, is_checking: bool = False
-) -> tuple[Problem, ...]:
+def adjust_for_repairs(problems: Iterable[Problem], now: datetime, *, is_checking: bool = False) -> tuple[Problem, ...]:
     """Return the problems as they are shown to an operator who is repairing the cluster.
 
     Args:
-        running: The plans that are running now.
         is_checking: Whether a repair's sync check is running now.
     """
-    actions = {step.action for plan in running for step in plan.steps}
-    running_verbs = [verb for action, verb in _COMMANDS_BY_ACTION.items() if action in actions]
-    if is_checking:
-        running_verbs.append("sync check")
-    adjusted_problems = [_apply_repair_progress(problem, running_verbs, now) for problem in problems]
+    adjusted_problems = [_apply_repair_progress(problem, now, is_checking=is_checking) for problem in problems]
     for cause in adjusted_problems:
         repair = cause.remedy.repair
         if repair and repair.title and (repair.is_running or repair.awaits_last_check):
@@ -205,10 +190,10 @@ def _link_to_repair(problem: Problem, cause: Problem) -> Problem:
     return problem
 
 
-def _apply_repair_progress(problem: Problem, running_verbs: Sequence[str], now: datetime) -> Problem:
+def _apply_repair_progress(problem: Problem, now: datetime, *, is_checking: bool) -> Problem:
     """Return the problem with the progress of its repair; unchanged if it has no repair."""
     repair = problem.remedy.repair
-    if repair and repair.due_command_is(*running_verbs):
+    if repair and is_checking and repair.due_command_is("sync check"):
         problem = replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_running=True)))
     if repair and repair.awaits_last_check and now - (problem.as_of or now) <= RECENT:
         summary = f"{repair.title}: the HSM is replaced, but not yet checked"

@@ -379,6 +379,7 @@ class HsmRepairs(Service):
             action=ClusterAction.WAIT_KEY_COPY,
             says=f"wait until {end}, and end here if AWS has copied the key",
             effect=Effect.WAIT,
+            usual=(until if until > now else latest) - now,
             inputs={**deadline.stored(), **hold_terms.stored()},
             permissions=_CHECK_PERMISSIONS,
         )

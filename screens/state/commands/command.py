@@ -215,6 +215,7 @@ _KEYCAPS = {
     "ctrl+p": "^p",
     "ctrl+q": "^q",
     "ctrl+s": "^s",
+    "ctrl+x": "^x",
 }
 
 

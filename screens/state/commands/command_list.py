@@ -142,6 +142,9 @@ TURN = UiCommand(name="turn", label="reverse order", help="reverse the sort orde
 HIDE = UiCommand(name="hide", label="hide column", help="hide a column, or show it again", takes=ArgumentKind.COLUMN)
 SAVE = UiCommand(name="save", help="save this screen as csv, json or svg", key="ctrl+s", takes=ArgumentKind.FILE)
 STOP = UiCommand(name="stop", label="stop waiting", help="stop waiting for answers", of_app=True)
+HALT = UiCommand(
+    name="halt", label="stop change", help="stop the running change; asks first", key="ctrl+x", of_app=True
+)
 PAUSE = UiCommand(name="pause", help="pause or continue automatic refresh", key="p", of_app=True)
 EVERY = UiCommand(
     name="every",
@@ -170,7 +173,7 @@ REGION = UiCommand(
 THEME = UiCommand(name="theme", help="change the colour theme", takes=ArgumentKind.THEME, of_app=True)
 QUIT = UiCommand(name="quit", help="quit hsmctl", key="q", of_app=True)
 VIEW_COMMANDS = (SORT, TURN, HIDE, SAVE, PAUSE, EVERY)
-SESSION = (ARM, DISARM, CONTEXT, REGION, THEME, STOP, QUIT)
+SESSION = (ARM, DISARM, CONTEXT, REGION, THEME, STOP, HALT, QUIT)
 BASIC = (
     OPEN,
     FIX,

@@ -83,11 +83,6 @@ _STAGE_BY_PLAN_GROUP = {
 }
 
 
-def is_restore(plan: Plan) -> bool:
-    """Return whether a `cluster up` creates its cluster from a backup."""
-    return any(RestoredBackup.of(step.inputs).source_backup for step in plan.steps)
-
-
 def stage_by_step(plan: Plan) -> dict[int, Stage]:
     """Return the stage of each step of a `cluster up`, by its number."""
     return {
@@ -150,12 +145,13 @@ class ClusterProgress:
     @property
     def is_restore(self) -> bool:
         """Return whether the operation creates the cluster from a backup."""
-        return self.operation is not None and is_restore(self.operation.plan)
+        steps = self.operation.plan.steps if self.operation else ()
+        return any(RestoredBackup.of(step.inputs).source_backup for step in steps)
 
     @cached_property
     def stages(self) -> tuple[Stage, ...]:
-        """Return the stages to list: all ten, or for a restore only those of its plan."""
-        if self.is_restore:
+        """Return the stages to list: those of the plan of a restore or an unfinished operation, and else all ten."""
+        if self.is_restore or self.open_operation:
             return tuple(self.records)
         return tuple(Stage)
 

@@ -118,6 +118,15 @@ class FleetState(NamedTuple):
             return True
         return any(cluster.cluster_id not in self.statuses or self.check(cluster).running for cluster in self.clusters)
 
+    def awaits_first_readings(self, cluster: Cluster) -> bool:
+        """Return whether the next step is not known yet, because the UI has only just started.
+
+        The first sync check can take long, so it is awaited only for a hold, which may protect a key that it finds.
+        """
+        check = self.check(cluster)
+        awaits_check = cluster.cluster_id in self.holds and check.running and check.ended is None
+        return self.status_read_at is None or awaits_check
+
     @property
     def unread_runs(self) -> list[RunningChange]:
         """The changes whose effect `clusters` may not show yet: those that run, or ended after the listing."""

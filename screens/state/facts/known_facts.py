@@ -7,7 +7,7 @@ each cluster until an input changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
 from operator import is_
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.fix import Fix
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import for_cluster
 from hsmctl.change.storage import Hold, HoldsUnread
@@ -22,12 +23,13 @@ from hsmctl.cluster.parked import intended_size
 from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.sync_check import SyncCheck
-from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs
+from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan, without_checklist
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
-from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.starting import allow_time_to_activate
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 
@@ -35,6 +37,7 @@ NewerFacts = Mapping[str, Any]
 """Values for fields of `Facts`, by name."""
 HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
 """What a check has found, by client host."""
+_NOT_YET_KNOWN = Remedy(suggestion=Fix(says="Checking whether the hold is still needed."))
 
 
 class _Sources(NamedTuple):
@@ -108,15 +111,16 @@ class KnownFacts:
         self._hosts.clear()
         self._status_facts = {}
 
-    def judge(self, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]) -> FleetState:
+    def judge(self, fleet: FleetState, context: Context, now: datetime, changes: Sequence[RunningChange]) -> FleetState:
         """Return the fleet with the status and the problems of each cluster.
 
         A cluster whose status has not been read gets problems from the other facts, but no entry in `statuses`. A sync
         check that waits for no more HSMs is marked `is_overtaken` if later facts contradict it.
 
         Args:
-            running_ids: The ids of the operations that are running, and so must not be reported as interrupted.
+            changes: The operations that are running, or whose success has not been read yet.
         """
+        running_ids = frozenset(run.operation_id for run in changes if run.operation_id)
         for cluster in fleet.clusters or ():
             facts = self._status_facts.get(cluster.cluster_id)
             if facts and _is_serving(cluster) and not _is_serving(facts.cluster):  # it had no backups or metrics then
@@ -128,7 +132,7 @@ class KnownFacts:
         statuses = {cluster_id: status for cluster_id, (_, status) in self._status_cache.items()}
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
-            self.repairs.watch(status, now)
+            self.repairs.watch(status, _changes_of(status.cluster, changes), now)
             if status.facts and (check := checks.get(cluster_id)):
                 overtaken = not check.waiting_for and _is_outdated(check, status.facts, status.problems)
                 if overtaken != check.is_overtaken:
@@ -138,7 +142,7 @@ class KnownFacts:
             finished_repairs=dict(self.repairs.finished),
             opened_at=fleet.opened_at or now,
             problems={
-                cluster_id: self._shown_problems(status, fleet, now, running_ids)
+                cluster_id: self._shown_problems(status, fleet, now, _changes_of(status.cluster, changes))
                 for cluster_id, status in statuses.items()
             },
             statuses={
@@ -147,19 +151,22 @@ class KnownFacts:
         )
 
     def _shown_problems(
-        self, status: ClusterStatus, fleet: FleetState, now: datetime, running_ids: frozenset[str]
+        self, status: ClusterStatus, fleet: FleetState, now: datetime, changes: Sequence[RunningChange]
     ) -> tuple[Problem, ...]:
-        """Return the cluster's problems. A step of a repair counts as running until its effect has been read."""
-        cluster_id = status.cluster.cluster_id
-        plans = [run.plan for run in fleet.unread_runs if run.plan.cluster_id == cluster_id]
+        """Return the cluster's problems. A hold gets no advice before the first readings have shown what it is for."""
+        cluster = status.cluster
         planned = status.facts.planned if status.facts else None
-        if planned and planned.operation.operation_id in running_ids:
-            plans.append(planned.operation.plan)
-        problems = (
-            self.repairs.with_remaining_steps(problem, plans)
-            for problem in allow_time_to_activate(status.problems, planned, now)
-        )
-        return adjust_for_repairs(problems, now, plans, is_checking=cluster_id in fleet.step_checks)
+        has_failed_run = any(run.error for run in _changes_of(cluster, fleet.unread_runs))
+        is_interrupted = has_failed_run or any(problem.cause is Cause.INTERRUPTED for problem in status.problems)
+        problems = []
+        for problem in allow_time_to_activate(status.problems, planned, now):
+            if problem.cause is Cause.HELD and fleet.awaits_first_readings(cluster):
+                problems.append(replace(problem, remedy=_NOT_YET_KNOWN))
+            elif is_interrupted and not changes:
+                problems.append(without_checklist(problem))
+            else:
+                problems.append(with_running_plan(self.repairs.with_remaining_steps(problem, changes), changes))
+        return adjust_for_repairs(problems, now, is_checking=cluster.cluster_id in fleet.step_checks)
 
     def _cluster_status(
         self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]
@@ -187,6 +194,10 @@ class KnownFacts:
             idle_ids = [name for name in facts.open_operations.value if name not in running_ids]
             facts = replace(facts, open_operations=Ok(idle_ids))
         return sources, cluster_status(_with_own_check(facts, check))
+
+
+def _changes_of(cluster: Cluster, changes: Sequence[RunningChange]) -> list[RunningChange]:
+    return [run for run in changes if run.plan.cluster_id == cluster.cluster_id]
 
 
 def _is_outdated(check: SyncCheck, facts: Facts, problems: Iterable[Problem]) -> bool:

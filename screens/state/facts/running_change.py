@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
+from threading import Event as ThreadEvent
 
 from hsmctl.base.command import Command, commands_in
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.change.rules.event import (
     ENDED_EARLY,
     Event,
@@ -23,7 +24,7 @@ from hsmctl.change.rules.event import (
 )
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.plan import Plan
-from hsmctl.screens.state.facts.step_counter import position_text, step_count
+from hsmctl.screens.state.facts.step_counter import CountedStep, position_text
 
 MAX_MESSAGES = 200
 """Largest number of log lines kept for each operation."""
@@ -39,12 +40,10 @@ class RunningChange:
     """The name of the cluster that it changes."""
     operation_id: str = ""
     """Empty until the journal has recorded it."""
-    number: int = 0
-    """The current step, counted from 1."""
     step_began: datetime | None = None
     """When the current step began, or the safety checks before it, which can wait for minutes."""
     done: int = 0
-    """The number of finished steps."""
+    """The number of the journal's steps that are finished. The next one is the current one."""
     took: Mapping[int, timedelta] = field(default_factory=dict)
     """The time of each step that was finished in this run, by its number."""
     results: Mapping[str, str] = field(default_factory=dict)
@@ -57,6 +56,8 @@ class RunningChange:
     error: HsmctlError | None = None
     risk: str = ""
     """A sentence about a danger that the operation has left behind; it is shown before the result."""
+    stop_request: ThreadEvent = field(default_factory=ThreadEvent, compare=False)
+    """Setting it stops a change that this UI runs: at once while it waits, and else before its next step."""
 
     @property
     def title(self) -> str:
@@ -68,44 +69,53 @@ class RunningChange:
         return self.plan.title
 
     @property
+    def identity(self) -> str:
+        """The id in the journal; the start time and title while there is none."""
+        return self.operation_id or f"{self.began.isoformat()} {self.plan.title}"
+
+    @property
     def running(self) -> bool:
         """Whether the operation is still running."""
         return self.ended is None
 
     @property
-    def position(self) -> str:
-        """Return which step is running, and of how many."""
-        return position_text(self.plan, max(self.done, self.number - 1))
+    def was_stopped(self) -> bool:
+        """Whether it has ended because the operator stopped it."""
+        return self.stop_request.is_set() and isinstance(self.error, Interrupted)
 
     @property
-    def progress(self) -> tuple[int, int]:
-        """The finished and the total steps, as the user counts them."""
-        return step_count(self.plan, max(self.done, self.number - 1))
+    def how_to_continue(self) -> str:
+        """The advice after a stop. The journal cannot resume a change that it has not recorded yet."""
+        if self.operation_id:
+            return "To continue later, press x and then f."
+        return "To continue later, start the change again."
 
-    def time_spent(self, number: int, now: datetime) -> timedelta | None:
-        """Return the time that step `number` took, or has taken so far; None if it did not run here.
+    @property
+    def position(self) -> str:
+        """Return which step is running, and of how many."""
+        return position_text(self.plan, self.done)
 
-        Between two steps, `self.number` is still that of the finished one. The next step (`done + 1`) then counts as
-        current, so that the time of its safety checks shows.
-        """
-        is_current = number == max(self.number, self.done + 1)
-        if is_current and self.step_began:
-            return (self.ended or now) - self.step_began
-        return self.took.get(number)
+    def time_spent(self, step: CountedStep, now: datetime) -> timedelta | None:
+        """Return the whole seconds that a step took, or has taken so far; None if it did not run here."""
+        times = [self.took[number] for number in step.step_numbers if number in self.took]
+        if self.step_began and self.done + 1 in step.step_numbers:
+            times.append((self.ended or now) - self.step_began)
+        if not times:
+            return None
+        return timedelta(seconds=int(sum(times, timedelta()).total_seconds()))
 
     def state(self, number: int) -> StepState:
-        """Return the state of step `number`, counted from 1.
+        """Return the state of the journal's step `number`, counted from 1.
 
-        The step that is running is UNCERTAIN, the journal's state for a step that was started and whose result is
-        unknown.
+        The current step is UNCERTAIN, the journal's state for a step that was started and whose result is unknown.
         """
         if number <= self.done:
             return StepState.DONE
-        if self.error is not None and number == self.number:
-            return StepState.FAILED
-        if number == self.number and self.running:
+        if number > self.done + 1:
+            return StepState.PLANNED
+        if self.running or self.was_stopped:
             return StepState.UNCERTAIN
-        return StepState.PLANNED
+        return StepState.FAILED if self.error else StepState.PLANNED
 
 
 def change_from_journal(operation: Operation, now: datetime) -> RunningChange:
@@ -115,7 +125,6 @@ def change_from_journal(operation: Operation, now: datetime) -> RunningChange:
         plan=operation.plan,
         began=operation.started_at or now,
         operation_id=operation.operation_id,
-        number=min(done + 1, len(operation.steps)),
         step_began=operation.updated_at,
         done=done,
     )
@@ -126,10 +135,10 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
     match event:
         case OperationStarted(operation_id, plan):
             if run.operation_id not in ("", operation_id):  # a sequel
-                run = replace(run, number=0, done=0, took={})
+                run = replace(run, done=0, took={})
             return replace(run, operation_id=operation_id, plan=plan, step_began=now)
-        case StepStarted(number, step):
-            return _with_message(replace(run, number=number, step_began=now), step.says, now)
+        case StepStarted(_, step):
+            return _with_message(replace(run, step_began=now), step.says, now)
         case StepProgress(_, text, _, _):
             for command in commands_in(text):
                 if command.verb == "quorum sign":

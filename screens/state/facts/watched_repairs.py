@@ -1,4 +1,4 @@
-"""Detects the end of a repair, so that the screens can show its outcome.
+"""Follows a repair for the screens: shows the steps of its running plan, and detects its end.
 
 Once a repair has worked, the problem and its list of steps vanish from the status. `KnownFacts` therefore passes every
 new status to `WatchedRepairs`, which remembers the last list.
@@ -11,18 +11,56 @@ from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
 
-from hsmctl.change.rules.plan import Plan
+from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
+from hsmctl.screens.state.words.capitals import capital
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.advice.repair_checklist import (
     FinishedRepair,
     Repair,
+    RepairRow,
     awaiting_release,
     finish_repair,
-    releasing_itself,
 )
 from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
+
+_HSM_CHANGES = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM, ClusterAction.FINISH_REPAIR)
+_AFTER_CHANGE = Fix(says="The next step is due when the running change has ended.")
+
+
+def with_running_plan(problem: Problem, changes: Sequence[RunningChange]) -> Problem:
+    """Return the problem with the steps of a running change of HSMs in the place of its repair's checklist.
+
+    The repair is offered no other step meanwhile, and neither is a hold, which a whole repair releases by itself.
+    """
+    repair = problem.remedy.repair
+    for run in changes:
+        is_its_repair = repair and repair.title and any(step.action in _HSM_CHANGES for step in run.plan.steps)
+        if repair and (is_its_repair or (problem.cause is Cause.HELD and _is_whole_repair(run))):
+            steps = counted_steps(run.plan)
+            current = current_step(steps, run.done)
+            rows = tuple(RepairRow(capital(step.title), step.number < current.number) for step in steps)
+            due = NextStep(StepAction.WAIT, capital(current.title), "", due=True)
+            repair = replace(repair, rows=rows, current=current.number - 1, due=due, alternatives=())
+            repair = replace(repair, is_running=True, is_one_plan=False)
+            return replace(problem, remedy=Remedy(suggestion=_AFTER_CHANGE, steps=(due,), repair=repair))
+    return problem
+
+
+def without_checklist(problem: Problem) -> Problem:
+    """Return the problem with only the due step of its repair, because an interrupted plan has the steps to come."""
+    repair = problem.remedy.repair
+    if repair and repair.title:
+        return replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_one_plan=True)))
+    return problem
+
+
+def _is_whole_repair(run: RunningChange) -> bool:
+    return any(step.action == ClusterAction.FINISH_REPAIR for step in run.plan.steps)
 
 
 class _OpenRepair(NamedTuple):
@@ -50,21 +88,23 @@ class WatchedRepairs:
         self._open: dict[str, _OpenRepair] = {}
         self._repairs_awaiting_release: dict[str, Repair] = {}
 
-    def with_remaining_steps(self, problem: Problem, running: Sequence[Plan]) -> Problem:
+    def with_remaining_steps(self, problem: Problem, changes: Sequence[RunningChange]) -> Problem:
         """Return the problem; if it is a hold that remains from a repair, attach that repair's steps."""
         if problem.cause is Cause.HELD and (repair := self._repairs_awaiting_release.get(problem.identity.cluster)):
-            if any(step.action == ClusterAction.FINISH_REPAIR for plan in running for step in plan.steps):
-                repair = releasing_itself(repair)
+            repair = replace(repair, awaits_last_check=any(map(_is_whole_repair, changes)))
             return replace(problem, remedy=replace(problem.remedy, repair=repair))
         return problem
 
-    def watch(self, status: ClusterStatus, now: datetime) -> None:
+    def watch(self, status: ClusterStatus, changes: Sequence[RunningChange], now: datetime) -> None:
         """Update a cluster's repair from a new status.
 
         If a problem with keys or HSMs has a repair that replaces an HSM (only those have a `title`), that repair is
         remembered as open. Otherwise, no repair counts as finished while such a problem is critical, as when keys
         differ or an HSM has failed. The open repair can end only once no problem is `about` its key or HSM any more,
         and the status has the `facts` to judge by.
+
+        Args:
+            changes: The cluster's running changes. A repair that one of them carries out has no checklist to end with.
         """
         cluster_id = status.cluster.cluster_id
         watched = self._open.get(cluster_id)
@@ -73,7 +113,9 @@ class WatchedRepairs:
         for problem in problems:
             if problem.remedy.repair and problem.remedy.repair.title:
                 first_seen = watched.first_seen if watched and watched.about == problem.about else now
-                self._open[cluster_id] = _OpenRepair(problem.about, problem.remedy.repair, first_seen)
+                repair = problem.remedy.repair
+                repair = replace(repair, is_one_plan=repair.is_one_plan or any(map(_is_whole_repair, changes)))
+                self._open[cluster_id] = _OpenRepair(problem.about, repair, first_seen)
                 self.finished.pop(cluster_id, None)
                 return
         if any(problem.severity is StatusSeverity.CRITICAL for problem in problems):

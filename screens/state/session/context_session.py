@@ -25,10 +25,12 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import cached_property, partial
+from threading import Event as ThreadEvent
 from typing import TYPE_CHECKING, NamedTuple
 
+from hsmctl.base.clock import stoppable
 from hsmctl.base.conveniences import Conveniences
-from hsmctl.base.errors import HsmctlError, Unreachable
+from hsmctl.base.errors import HsmctlError, Interrupted, Unreachable
 from hsmctl.base.evidence import Ok, Outcome
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clients import has_client_host
@@ -374,12 +376,14 @@ class ContextSession:
         fleet = self.fleet
         clock = self.connection.clock
         operations = await call(partial(running_elsewhere, self.connection, fleet.account, fleet.region))
+        earlier_progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
         self._runs_elsewhere = tuple(
             self._with_cluster_name(change_from_journal(operation, clock.now())) for operation in operations
         )
         self._elsewhere_until = clock.monotonic() + _ELSEWHERE_SECONDS
         finished_ids = finished_operation_ids(self.connection) - {run.operation_id for run in self.fleet.runs}
-        if finished_ids != self.fleet.finished_elsewhere:
+        progress = [(run.operation_id, run.done) for run in self._runs_elsewhere]
+        if finished_ids != self.fleet.finished_elsewhere or progress != earlier_progress:
             self._set_fleet(self.fleet._replace(finished_elsewhere=finished_ids))
 
     def _with_cluster_name(self, run: RunningChange) -> RunningChange:
@@ -635,7 +639,7 @@ class ContextSession:
     async def apply(self, plan: Plan, playbook: Playbook) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""
         connection = self.connection
-        return await self._run_operation(plan, lambda: connection.operations.apply(plan, playbook))
+        return await self._run_operation(plan, playbook, lambda: connection.operations.apply(plan, playbook))
 
     async def resume(
         self, operation: Operation, playbook: Playbook, reviewed: Plan, reasons: dict[str, str] | None = None
@@ -648,13 +652,16 @@ class ContextSession:
         done = sum(record.state is StepState.DONE for record in operation.steps)
         return await self._run_operation(
             plan,
+            playbook,
             lambda: connection.operations.resume(
                 operation.operation_id, playbook, confirmed=True, reviewed=reviewed.checks, reasons=reasons
             ),
             done,
         )
 
-    async def _run_operation(self, plan: Plan, events: Callable[[], Iterator[Event]], done: int = 0) -> RunningChange:
+    async def _run_operation(
+        self, plan: Plan, playbook: Playbook, events: Callable[[], Iterator[Event]], done: int = 0
+    ) -> RunningChange:
         """Run an operation on a thread, publish its progress in `fleet.runs`, and return its final state.
 
         Args:
@@ -671,7 +678,7 @@ class ContextSession:
         index = len(self.fleet.runs)
         self._set_fleet(self.fleet._replace(runs=(*self.fleet.runs, run)))
         try:
-            async for batch in stream(events):
+            async for batch in stream(partial(_until_stopped, events, run.stop_request)):
                 for event in batch:
                     run = with_event(run, event, clock.now())
                     if isinstance(event, StepDone) and has_saved(plan.steps[event.number - 1], event.results):
@@ -687,7 +694,7 @@ class ContextSession:
 
             with suppress(HsmctlError):  # the journal may be what has failed
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
-                run = replace(run, risk=takeover_warning_after(operation))
+                run = replace(run, risk=playbook.risk(operation) or takeover_warning_after(operation))
         return run
 
     def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:
@@ -786,17 +793,25 @@ class ContextSession:
         operation that is running, here or in another process, or has just succeeded here is not interrupted, so its
         problem is removed.
         """
-        runs = (*fleet.unread_runs, *self._runs_elsewhere)
-        running_ids = frozenset(run.operation_id for run in runs if run.operation_id and not run.error)
-        if running_ids:
+        changes = [run for run in (*fleet.unread_runs, *self._runs_elsewhere) if not run.error]
+        if running_ids := {run.operation_id for run in changes if run.operation_id}:
             fleet = fleet._replace(unfinished=tuple(work for work in fleet.unfinished if work.about not in running_ids))
         if fleet.clusters is not None:
-            fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now(), running_ids)
+            fleet = self._facts.judge(fleet, self.connection.context, self.connection.clock.now(), changes)
         self.fleet = fleet._replace(old_statuses=self._old_statuses(fleet), old_checks=self._old_checks(fleet))
         self._publish(self.fleet)
 
     def _set_check(self, cluster: Cluster, check: SyncCheck) -> None:
         self._set_fleet(self.fleet._replace(checks={**self.fleet.checks, cluster.cluster_id: check}))
+
+
+def _until_stopped(events: Callable[[], Iterator[Event]], stop_request: ThreadEvent) -> Iterator[Event]:
+    """Yield an operation's events. A stop ends it as Ctrl-C does, and is then raised as Interrupted."""
+    try:
+        with stoppable(stop_request):
+            yield from events()
+    except KeyboardInterrupt:
+        raise Interrupted("stopped", "requests already sent continue") from None
 
 
 def _with_run_at(runs: tuple[RunningChange, ...], index: int, run: RunningChange) -> tuple[RunningChange, ...]:

@@ -1,13 +1,11 @@
-"""Builds two parts of the HSMs tab: a cluster's certificate chains and its running changes."""
+"""Builds the lines of the HSMs tab that show a cluster's certificate chains."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark
-from hsmctl.screens.state.facts.running_change import RunningChange
-from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.glyph import Span, Spans, TextRole, sign
 
 
@@ -40,17 +38,6 @@ def certificate_lines(cluster: Cluster) -> Iterator[Spans]:
     else:
         request = ("cluster", certificates.cluster)
     yield from _chain_line("Yours", request, "customer CA")
-
-
-def change_lines(runs: Sequence[RunningChange], cluster: Cluster) -> Iterator[Spans]:
-    """Yield the progress of each change to this cluster that this UI started and is still running."""
-    cluster_runs = [run for run in runs if run.running and run.plan.cluster_id == cluster.cluster_id]
-    for run in cluster_runs:
-        if run.messages:
-            says = run.messages[-1][1]
-        else:
-            says = "starting"
-        yield from note_lines(sign(Mark.PENDING), f"{run.plan.title}: {run.position}, {says}")
 
 
 def _chain_line(name: str, *links: tuple[str, str | None] | str) -> Iterator[Spans]:

@@ -39,7 +39,7 @@ from hsmctl.screens.state.verdicts.cluster_problems import hsm_problem, problems
 from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict, problem_verdict, problem_word
 from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.state.words.short_names import state_word, zone_names
-from hsmctl.screens.views.cluster.details import certificate_lines, change_lines
+from hsmctl.screens.views.cluster.details import certificate_lines
 from hsmctl.screens.views.hsm.details import count_text, hsm_description
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
@@ -184,10 +184,10 @@ class ClusterScreen(ClusterBaseScreen):
         return verdict_lines(*self.banner_verdict((mark, word, f"{hsm_count_text} in {zones}")), room.width)
 
     def _detail(self, room: Size) -> list[Spans]:
-        """Describe the changes in progress, a repair that has just ended, and the selected HSM."""
+        """Describe a repair that has just ended, and the selected HSM."""
         cluster = self.cluster
         hsm = self.hsms.current
-        lines = list(change_lines(self.session.fleet.runs, cluster))
+        lines: list[Spans] = []
         if repair := self.finished_repair:
             lines += [*finished_repair_lines(repair, room), ()]
         if hsm:

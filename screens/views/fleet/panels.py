@@ -223,7 +223,7 @@ class FleetPanels:
     def _operation_rows(self, status: ClusterStatus, _: Facts) -> Iterator[PanelRow]:
         for run in self.fleet.runs:
             if run.running and run.plan.cluster_id == status.cluster.cluster_id:
-                yield PanelRow(Mark.PENDING, status.cluster, f"{run.done}/{len(run.plan.steps)} {run.plan.title}")
+                yield PanelRow(Mark.PENDING, status.cluster, run.plan.title)
         for problem in status.problems:
             if problem.topic is StatusTopic.OPERATION:
                 yield PanelRow(problem.mark, status.cluster, problem.says)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import partial
 from itertools import chain
 from typing import ClassVar
@@ -16,12 +16,12 @@ from typing import ClassVar
 from textual import work
 from textual.app import ComposeResult
 from textual.geometry import Size
-from textual.widgets import ProgressBar
 
 from hsmctl.app.form_fields import FieldValues, Form
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
+from hsmctl.base.text_format import elapsed_text
 from hsmctl.cluster.rules.initialization import InitializationStep
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
@@ -42,7 +42,7 @@ from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.views.initialization.context_form import ask_for_context
-from hsmctl.screens.views.initialization.steps import TEXTS, TO_DO, count_line, exposure_lines, step_lines, summary
+from hsmctl.screens.views.initialization.steps import TEXTS, TO_DO, exposure_lines, step_lines, summary
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, wrap_spans
 from hsmctl.screens.widgets.detail import Detail, heading
@@ -110,8 +110,7 @@ class InitializationScreen(BaseScreen):
             TableColumn[Stage](heading=("RESULT",), text=lambda stage: summary(stage, self._progress), width=30),
         )
         self.steps = StepList(columns, self._step_list_lines)
-        self._count = Detail(id="count")
-        self._bar = ProgressBar(len(Stage), show_eta=False, show_percentage=False)
+        self._list_panel = Panel("Steps", self.steps, id="list")
         self._exposure = Detail(id="exposure", classes="-warn")
         self._next_keys = Detail(id="ways")
         super().__init__(session, self.steps)
@@ -153,9 +152,9 @@ class InitializationScreen(BaseScreen):
         return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
-        """Lay out the verdict, the steps with their progress, and the selected step."""
+        """Lay out the verdict, the steps, and the selected step."""
         yield self.verdict
-        yield Area(Panel("Steps", self.steps, self._count, self._bar, id="list"), self._step_panel, id="wizard")
+        yield Area(self._list_panel, self._step_panel, id="wizard")
 
     def on_mount(self) -> None:
         """Show the steps; their progress is being read."""
@@ -167,7 +166,7 @@ class InitializationScreen(BaseScreen):
         super().update_data(fleet)
         clusters_and_runs = (
             fleet.clusters,
-            [(run.operation_id, run.number, run.done, run.running) for run in fleet.runs],
+            [(run.operation_id, run.step_began, run.done, run.running) for run in fleet.runs],
         )
         if clusters_and_runs != self._clusters_and_runs:
             self._clusters_and_runs = clusters_and_runs
@@ -388,13 +387,8 @@ class InitializationScreen(BaseScreen):
 
     def _draw(self) -> None:
         progress = self._progress
-        time_left = progress.usually_left
-        if self.session.lab:
-            time_left = timedelta()
-        # A stage that is behind the cluster, but of which nothing is recorded (UNPROVEN), is not counted.
-        done = sum(mark is not Mark.UNPROVEN for mark in progress.passed.values())
-        self._count.draw(lambda room: [count_line(done, len(progress.stages), time_left, room.width)])
-        self._bar.update(total=len(progress.stages), progress=len(progress.passed))
+        has_estimate = progress.usually_left and not self.session.lab
+        self._list_panel.note(f"about {elapsed_text(progress.usually_left)} left" if has_estimate else "")
         self._exposure.display = progress.sources is not None
         self._exposure.draw(lambda room: exposure_lines(progress, room.width))
         self.verdict.draw(lambda room: verdict_lines(*self._verdict(), room.width))
@@ -416,20 +410,16 @@ class InitializationScreen(BaseScreen):
         unfinished = progress.open_operation
         number = progress.number_of(progress.current or progress.stages[-1])
         if run and run.running:
-            if run.number:
-                says = run.plan.steps[run.number - 1].says
-            else:
-                says = "starting"
-            return Mark.PENDING, "running", capital(says)
+            return Mark.PENDING, "running", "Each step is saved. You can leave this view."
         if self._error:
             return Mark.UNREADABLE, "unknown", self.runnable(error_text(self._error))
         if self._last_progress is None:
             return Mark.PENDING, "loading", "Reading how far the cluster is"
         risk = takeover_warning(cluster) if cluster else ""
-        if run and run.error:
+        if run and run.error and not run.was_stopped:
             return Mark.BAD, "stopped", ". ".join(filter(None, (risk, error_text(run.error))))
         if unfinished and not progress.interrupted:
-            return Mark.PENDING, "running", f"Another process is at step {number}"
+            return Mark.PENDING, "running", "Another process is bringing up this cluster"
         if status and status.critical:
             return Mark.BAD, "unsafe", capital(status.critical)
         if risk:
@@ -461,7 +451,8 @@ class InitializationScreen(BaseScreen):
             if stage in progress.passed:
                 return sign(progress.passed[stage])
             return TO_DO
-        failed = (progress.status and progress.status.critical) or (self._last_run and self._last_run.error)
+        has_failed = self._last_run and self._last_run.error and not self._last_run.was_stopped
+        failed = (progress.status and progress.status.critical) or has_failed
         mark = Mark.BAD if failed and not self._is_change_running else Mark.PENDING
         return sign(mark)
 
@@ -491,7 +482,7 @@ class InitializationScreen(BaseScreen):
         """
         stage = self.steps.current
         if stage:
-            self._step_panel.entitle(f"Step {self._progress.number_of(stage)}: {stage.title}")
+            self._step_panel.entitle(stage.title)
             self._next_keys.show(self._next_key_lines(stage))
             lines = self._step_detail_lines(stage, room.width)
         else:
@@ -510,7 +501,7 @@ class InitializationScreen(BaseScreen):
         names = "  ".join(f":{name}" for name in TEXTS[stage].commands)
         alone: Spans = ((" This step alone  ", TextRole.MUTED), (names, TextRole.ACCENT))
         if self._is_change_running:
-            return [(), ((" Each step is saved. You can leave this view.", TextRole.MUTED),)]
+            return []
         if progress.current is None:
             keys = (*keycap("enter", "Open the cluster"), *keycap("3", "Keys"))
         elif single := self._single_step_command:

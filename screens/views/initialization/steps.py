@@ -6,7 +6,6 @@ A step of the wizard is a `Stage`, and may cover several steps of the plan of `h
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from datetime import timedelta
 from typing import NamedTuple
 
 from hsmctl.base.errors import HsmctlError
@@ -21,7 +20,7 @@ from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.initialization.initialization import SIGNED
 from hsmctl.screens.state.facts.cluster_progress import ClusterProgress, Stage
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
+from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, sign
 from hsmctl.state.rules.initialization import ANCHOR
@@ -164,18 +163,6 @@ def step_lines(stage: Stage, progress: ClusterProgress, context: Context, width:
             yield from ((), heading(title), *section_lines)
 
 
-def count_line(done: int, total: int, time_left: timedelta | None, width: int) -> Spans:
-    """Show how many steps are done and how long the others usually take, in fewer words where there is no room."""
-    count = f" {done} of {total} done"
-    estimate = ""
-    if time_left:
-        estimate = f"about {elapsed_text(time_left)} left "
-        if len(count) + len(estimate) >= width:
-            count = f" {done} of {total}"
-            estimate = f"~{elapsed_text(time_left)} left "
-    return align_left_and_right(((count, TextRole.PLAIN),), ((estimate, TextRole.MUTED),), width)
-
-
 def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
     """Return the warning that an HSM can be taken over before activation, and who can reach it.
 
@@ -189,7 +176,7 @@ def exposure_lines(progress: ClusterProgress, width: int) -> list[Spans]:
         who = f"Its security group could not be read: {sources}"
     else:
         who = f"Its security group allows {', '.join(sources) or 'no client yet'}."
-    warning = f"Between steps {Stage.INITIALIZE} and {Stage.ACTIVATE}, anyone who can reach the HSM can take it over."
+    warning = "Between Initialize and Activate, anyone who can reach the HSM can take it over."
     first = SPACE, sign(Mark.ATTENTION), SPACE, (warning, TextRole.STRONG)
     return [*wrap_spans(first, width), *note_lines(SPACE, who, width)]
 

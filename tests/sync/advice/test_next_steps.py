@@ -462,7 +462,8 @@ def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
     assert due(hsms=three, **situation) == {"sync check"}
     assert due(CHECKED, hsms=three, **situation) == {"operation resume"}
     failed = judged(CHECKED, hsms=three, **situation)[0]
-    assert failed.remedy.repair.progress == "step 3 of 3"
+    assert failed.remedy.repair.current == 2
+    assert failed.remedy.repair.progress == ""
     assert failed.remedy.repair.due.command == failed.remedy.fix.command == "hsmctl operation resume 01ABC"
 
 

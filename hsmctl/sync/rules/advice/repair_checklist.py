@@ -4,7 +4,8 @@ The steps from `next_steps.py` change as the repair proceeds, so this file maps 
 seven rows for a key that an HSM lacks, and three for a failed HSM. Other problems get a *plain list*, with one row for
 each step.
 
-`hsm replace --repair` goes through all rows that are left, so it is offered beside them under its own title.
+`hsm replace --repair` goes through all rows that are left, and so does its resumption. While one of them is the advice,
+the rows are not shown or counted, because its plan has steps of its own.
 
 A row is ticked only if what it says is true. So a row before the current one may have no tick: it was skipped, or was
 not needed.
@@ -42,6 +43,7 @@ _HOLD, _WAIT, _FIND, _ADD, _VERIFY, _REMOVE, _CHECK = range(7)
 """The rows for a missing key."""
 _ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _REMOVE, "hsm remove": _REMOVE}
 """The row that is current while this command is due. Checks and waits are due in several rows."""
+_WHOLE_REPAIRS = ("hsm replace", "operation resume")
 
 
 class RepairRow(NamedTuple):
@@ -70,6 +72,10 @@ class Repair:
     """The HSMs that the repair replaces, once they are known."""
     began: datetime | None = None
     """When its first step was taken, according to the journal."""
+    awaits_last_check: bool = False
+    """Whether the HSM is replaced, and only the check of the result is left."""
+    is_one_plan: bool = False
+    """Whether one plan takes all steps that are left, so that the rows are not the advice."""
 
     @property
     def title(self) -> str:
@@ -78,8 +84,8 @@ class Repair:
 
     @property
     def progress(self) -> str:
-        """Return a text such as `step 4 of 7`, or nothing if there is only one step."""
-        if len(self.rows) > 1:
+        """Return a text such as `step 4 of 7`, or nothing if the operator has only one step to take."""
+        if len(self.rows) > 1 and not self.is_one_plan:
             return f"step {self.current + 1} of {len(self.rows)}"
         return ""
 
@@ -87,11 +93,6 @@ class Repair:
     def is_of_keys(self) -> bool:
         """Whether this is the checklist for a missing key, and not that for a failed HSM."""
         return bool(self.subject) and self.subject not in self.faulty_ids
-
-    @property
-    def awaits_last_check(self) -> bool:
-        """Return whether the HSM is replaced, and only the check of the result is left."""
-        return bool(self.title) and self.current == _CHECK
 
     def is_hsm_removed(self, situation: Situation) -> bool:
         """Return whether the faulty HSMs are known, and no longer in the cluster."""
@@ -140,6 +141,8 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
     rows = tuple(
         RepairRow(row.title, final_ticks.get(position, row.is_done)) for position, row in enumerate(repair.rows)
     )
+    if repair.is_one_plan:
+        rows = ()
     return FinishedRepair(repair.title, rows, f"Repaired {repair.subject} in {age(now, began)}: {result}.")
 
 
@@ -154,12 +157,6 @@ def awaiting_release(repair: Repair, finished: FinishedRepair, release: NextStep
     return Repair(subject=repair.subject, rows=rows, current=len(finished.rows), due=release)
 
 
-def releasing_itself(remainder: Repair) -> Repair:
-    """Return the list of `awaiting_release` while `hsm replace --repair` runs, whose last step includes the release."""
-    rows = (*remainder.rows[:_CHECK], remainder.rows[_CHECK]._replace(is_done=False))
-    return replace(remainder, rows=rows, current=_CHECK, is_running=True)
-
-
 def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
     """Return a plain checklist with a row for each step, but none for alternatives; None if no step is due."""
     due = due_step(steps)
@@ -168,7 +165,8 @@ def checklist_of_steps(steps: Sequence[NextStep]) -> Repair | None:
     alternatives = tuple(step for step in steps if step.due and step is not due)
     row_steps = [step for step in steps if step not in alternatives]
     rows = tuple(RepairRow(step.title or "Next step", step.done) for step in row_steps)
-    return Repair(rows=rows, current=row_steps.index(due), due=due, alternatives=alternatives)
+    is_one_plan = any(_verb(step) in _WHOLE_REPAIRS and not step.done for step in row_steps)
+    return Repair(rows=rows, current=row_steps.index(due), due=due, alternatives=alternatives, is_one_plan=is_one_plan)
 
 
 def repair_of_finding(finding: SyncFinding, situation: Situation) -> Repair | None:
@@ -268,12 +266,13 @@ class _MissingKeyRows:
         comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.due_command_is(
             "operation resume", "hsm replace", "sync hold release"
         )
-        if not comes_first and current != _WAIT:
+        if not (comes_first or checklist.is_one_plan) and current != _WAIT:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else short_label(self._finding.name)
         is_running = checklist.due_command_is("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
         checklist = replace(checklist, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
-        return replace(checklist, rows=rows, current=current, due=due, is_running=is_running)
+        checklist = replace(checklist, is_running=is_running, awaits_last_check=is_replaced)
+        return replace(checklist, rows=rows, current=current, due=due)
 
     def _first_step_time(self) -> datetime | None:
         """Return when the hold was set or an HSM was first ordered since the problem began; else None."""
