@@ -4,20 +4,29 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.net.connectivity import scenario
+from support.screens.stage import NEVER, staged
 from support.status.timeline_world import event, logged
 from support.world import CLUSTER, HSMS, NOW, World, three_hsms
+from support.world_faults import FAULTS, healthy
 from textual.geometry import Size
 
+from hsmctl.base.evidence import Ok
+from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.operation import OperationState, StepRecord, new_operation
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.audit_log import OPCODES
+from hsmctl.net.rules.links import Link, LinkKind, LinkState
 from hsmctl.screens.state.content.events import caller_name, event_title, read_events
+from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.views.timeline.recent_events import RecentEvents, event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules import event_titles
 from hsmctl.status.rules.event_actions import join_into_actions
 from hsmctl.status.rules.event_groups import EventGroup
+from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.rules.timeline import EventSource, audit_log_events, convert_trail_event, journal_events
 
 pytestmark = pytest.mark.extended
@@ -29,6 +38,16 @@ DAY = timedelta(days=1)
 
 def text(spans):
     return "".join(part for part, _ in spans)
+
+
+def link_events(*readings):
+    """The events after the one link of app3 was seen in these states."""
+    watched = WatchedLinks(World().hsmctl())
+    for state in readings:
+        link = Link(kind=LinkKind.VPN_TUNNEL, id="vpn-1", tunnel="203.0.113.1", state=state)
+        reach = ClientReach(verdicts={}, link_states={"app3": [link]})
+        watched.watch(cluster_status(Facts(cluster=three_hsms(), at=NOW, reach=Ok(reach))))
+    return watched.events.get(CLUSTER, ())
 
 
 def checked(*exit_codes):
@@ -81,6 +100,7 @@ def every_event():
         operation = replace(new_operation("op-1", plan), state=state, steps=(step,))
         yield join_into_actions([replace(recorded, reference="op-1")], [operation], NOW)[0], outcome
     yield from zip(happenings(checked(0, 0, 1, 3)), ("Passed", "Failed", "Incomplete"), strict=True)
+    yield from zip(link_events(LinkState.UP, LinkState.DOWN, LinkState.UP), ("Went down", "Came back"), strict=True)
 
 
 def test_every_event_keeps_its_outcome_at_every_width():
@@ -93,7 +113,7 @@ def test_every_event_keeps_its_outcome_at_every_width():
         group = EventGroup((replace(shown, who=LONG),))
         recent = RecentEvents("cluster-other", [group], [], shown.at + DAY)
         for columns in range(80, 201):
-            (line,) = event_lines(recent, Size(columns - 4, 1))
+            (line,) = event_lines(recent, (), Size(columns - 4, 1))
             # From the least width that the table gives to the column.
             cell = what_column.cell(TimelineRow(fold=group), what_column.width + columns - 80)
             for words in (text(line)[len(" 11-23 02:00 × ") :], text(cell)[len("× ") :]):
@@ -110,7 +130,7 @@ def test_every_event_keeps_its_outcome_at_every_width():
     ],
 )
 def test_the_overview_has_a_pass_only_after_a_failure_and_no_source(exit_codes, titles):
-    lines = event_lines(read_recent_actions(checked(*exit_codes).hsmctl(), CLUSTER), Size(80, 9))
+    lines = event_lines(read_recent_actions(checked(*exit_codes).hsmctl(), CLUSTER), (), Size(80, 9))
     assert [text(line).strip() for line in lines] == titles
 
 
@@ -135,3 +155,34 @@ def test_an_operator_has_one_name_unless_the_account_is_shared(callers, name):
     for caller in callers:
         world.journal.append("hold-released", RECORD | {"caller": f"arn:aws:iam::1:user/{caller}"})
     assert [caller_name(shown) for shown in happenings(world)] == [name, *callers]
+
+
+@pytest.mark.parametrize(
+    ("readings", "outcomes"),
+    [
+        ("down down", []),
+        ("up unknown up", []),
+        ("up unknown down down", ["went down"]),
+        ("down up", ["came back"]),
+    ],
+)
+def test_only_a_change_of_a_link_that_was_seen_is_an_event(readings, outcomes):
+    events = link_events(*map(LinkState, readings.split()))
+    assert [shown.says for shown in events] == [f"{word}: VPN tunnel 203.0.113.1 of app3" for word in outcomes]
+
+
+async def test_a_tunnel_that_goes_down_and_comes_back_is_listed_on_both_screens():
+    world = healthy()
+    FAULTS["net-tunnel"](world)
+    connection = world.hsmctl(replace(world.context, kind=ContextKind.AWS))
+    async with staged(connection, (120, 40), start_on="overview", every=NEVER) as stage:
+        await stage.sees("app1: a tunnel of its VPN is down")
+        one_tunnel = world.network.snapshot
+        world.network.snapshot = scenario("vpn-without-tunnels")["snapshot"]
+        await stage.press("r")
+        await stage.sees("app1: its VPN is down", "▲ Went down: VPN tunnel 203.0.113.1 of app1")
+        await stage.press("8")
+        await stage.sees("Went down: VPN tunnel")
+        world.network.snapshot = one_tunnel
+        stage.app.look(afresh=True)
+        await stage.sees("Came back: VPN tunnel 203.0.113.1 of app1")

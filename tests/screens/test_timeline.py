@@ -235,7 +235,7 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
     world = World()
     opcodes = ["CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"] * 3
     world.audit.logs = {HSMS[0]: [replace(logged(n, opcode), handles=(n + 1,)) for n, opcode in enumerate(opcodes)]}
-    lines = event_lines(read_recent_actions(world.hsmctl(), CLUSTER), Size(80, 9))
+    lines = event_lines(read_recent_actions(world.hsmctl(), CLUSTER), (), Size(80, 9))
     assert ["".join(text for text, _ in line)[9:].strip() for line in lines] == [
         "Deleted key (3 times in 24 h)",
         "Generated key (3 times in 24 h)",
@@ -246,5 +246,5 @@ def test_yesterdays_event_has_its_date():
     world = World()
     world.audit.logs = {HSMS[0]: [logged(0, "CN_GENERATE_KEY")]}
     events = read_recent_actions(world.hsmctl(), CLUSTER)
-    [line] = event_lines(events._replace(read_at=events.read_at + timedelta(days=1)), Size(80, 9))
+    [line] = event_lines(events._replace(read_at=events.read_at + timedelta(days=1)), (), Size(80, 9))
     assert line[0][0] == f" {events.groups[0].members[0].at:%m-%d %H:%M} "

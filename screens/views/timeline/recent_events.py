@@ -85,12 +85,15 @@ def group_recent_events(timeline: Timeline) -> RecentEvents:
     return RecentEvents(timeline.cluster_id, groups, list(unread), timeline.until)
 
 
-def event_lines(events: RecentEvents | HsmctlError, room: Size) -> Iterator[Spans]:
-    """Show the sources that could not be read, then one line for each group that fits into `room`."""
+def event_lines(
+    events: RecentEvents | HsmctlError, link_events: Sequence[TimelineEvent], room: Size
+) -> Iterator[Spans]:
+    """Show the sources that could not be read, then one line for each group or link event that fits into `room`."""
     if isinstance(events, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
-    groups = events.groups
+    links = [EventGroup((event,)) for event in reversed(link_events) if event.at >= events.read_at - LOOKBACK]
+    groups = sorted((*links, *events.groups[: room.height]), key=lambda group: group.members[-1].at, reverse=True)
     if events.unread:
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(events.unread)}; 8 shows why", TextRole.PLAIN)
     elif not groups:

@@ -32,6 +32,7 @@ from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.content.events import SOURCES, caller_name, event_mark, event_title, read_events
+from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
@@ -232,6 +233,7 @@ class TimelineScreen(ClusterBaseScreen):
         self._counts = Counter[Importance]()
         self._open_groups: frozenset[Hashable] = frozenset()
         """The groups that are open."""
+        self._shown_link_events: Sequence[TimelineEvent] = ()
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
         self.events.shows_newest = True
         self.own = OwnData(
@@ -258,6 +260,16 @@ class TimelineScreen(ClusterBaseScreen):
     def reloads_by_itself(self) -> bool:
         """Whether to reload periodically: only if the period ends now."""
         return not self._until
+
+    @property
+    def _link_events(self) -> Sequence[TimelineEvent]:
+        return self.session.connection.use(WatchedLinks).events.get(self.cluster.cluster_id, ())
+
+    def show(self) -> None:
+        """Also list a link that has just gone down or come back."""
+        super().show()
+        if self._link_events != self._shown_link_events:
+            self._show_timeline(self.own.value)
 
     def action_open(self) -> None:
         """Open or close a group, open the operation of an event, or else show the event's details.
@@ -328,7 +340,13 @@ class TimelineScreen(ClusterBaseScreen):
 
     def _show_timeline(self, timeline: Timeline | None) -> None:
         if timeline:
-            events = timeline.happenings
+            self._shown_link_events = self._link_events
+            link_events = (
+                event
+                for event in self._link_events
+                if timeline.since <= event.at and (event.at <= timeline.until or not self._until)
+            )
+            events = sorted((*timeline.happenings, *link_events), key=lambda event: event.at)
             self._counts = Counter(event.weight for event in events)
             self.events.show(list(event_rows([*filter(self._is_wanted, events)], self._open_groups)))
             if self._until:
