@@ -389,6 +389,8 @@ class OverviewScreen(ClusterBaseScreen):
         """
         cluster = self.cluster
         note = " · ".join(filter(None, (cluster.cluster_id, cluster.hsm_type, cluster.mode.replace("_", "-"))))
+        if self.has_class("-narrow") and self.table.rows.items:  # it would read as a part of the problem's name
+            note = ""
         areas: list[Span] = [SPACE]
         gap = "  " if self.has_class("-narrow") else "    "
         for mark, name in area_marks(cluster, self.fleet):
