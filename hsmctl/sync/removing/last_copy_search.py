@@ -117,7 +117,7 @@ class LastCopySearch:
         if self._is_preview:
             owners = self.decision.unlisted_owners or ()
             rests_on_counts = bool(owners) or not self._lists_keys
-        is_busy = any(hsm.unlisted.smallest > 1 for hsm in self.decision.hsms)
+        counts_may_settle = any(hsm.unlisted.may_settle for hsm in self.decision.hsms)
         return RemovalRisks(
             copies=copies,
             basis=self._basis(),
@@ -127,7 +127,7 @@ class LastCopySearch:
             owners_to_list=owners_to_list,
             obstacle=self._obstacle,
             rests_on_counts=rests_on_counts,
-            may_settle=is_busy and not self._failure and all(copy.has_missed_key for copy in copies),
+            may_settle=counts_may_settle and not self._failure and all(copy.has_missed_key for copy in copies),
             password_command=password_command(self._connection, self._cluster.cluster_id, owners_to_list),
         )
 

@@ -62,7 +62,8 @@ class RemovalCheck(Service):
         gains_hsm = any(step.action == ClusterAction.CREATE_HSM for step in earlier_steps)
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
-        risks = self._risks(cluster, _inputs(deletions[0], plan, unchecked_reason), gains_hsm=gains_hsm)
+        first_inputs = _inputs(deletions[0], plan, unchecked_reason)
+        risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True)
         steps = list(plan.steps)
         for step in deletions:
             inputs = _inputs(step, plan, unchecked_reason)
@@ -153,12 +154,19 @@ class RemovalCheck(Service):
         return replace(guard, risks=risks).check_deletion(inputs, terms), can_improve
 
     def _risks(
-        self, cluster: Cluster, inputs: LastCopyInputs, since: datetime | None = None, *, gains_hsm: bool = False
+        self,
+        cluster: Cluster,
+        inputs: LastCopyInputs,
+        since: datetime | None = None,
+        *,
+        gains_hsm: bool = False,
+        is_plan: bool = False,
     ) -> RemovalRisks:
         """Return what a removal can destroy. Unlike a repair, it accepts no HSM that is unreached or uncounted.
 
         Args:
             since: How new the counts must be.
+            is_plan: Whether to leave the doubts of a busy cluster's counts to the deletion, which waits for more.
         """
         ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
         leaving = ids_with_keys.intersection(inputs.leaving)
@@ -178,7 +186,8 @@ class RemovalCheck(Service):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             if hsm.is_silent and self.connection.host_names(cluster):
                 failures.append(search.unchecked_staying)
-            failures.append(hsm.doubt)
+            if hsm.has_failed or not (is_plan and risks.may_settle):
+                failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
         return replace(risks, failure=next(filter(None, failures), ""))
 

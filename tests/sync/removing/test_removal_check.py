@@ -564,6 +564,38 @@ def counting_a_loss(world):
     return count_the_loss
 
 
+BUSY_COUNTS = (140.0, 160.0, 130.0, 170.0) * 5
+
+
+@pytest.fixture
+def doubted(world):
+    """A busy cluster with a new HSM, whose few counts are all a little lower."""
+    has_an_unlisted_key(world)
+    world.estate.keys = dict.fromkeys(HSMS, BUSY_COUNTS) | {HSMS[2]: (158.0, 129.0, 167.0)}
+    world.estate.now = world.clock.now
+    return world
+
+
+def test_the_few_counts_of_a_new_hsm_refuse_no_plan_on_a_busy_cluster(doubted, stored):
+    assert planned(doubted, stored, f"hsm remove {SICK}").code == ExitCode.OK
+
+
+def test_they_refuse_the_deletion_if_the_doubt_lasts(doubted, stored, tmp_path):
+    connection = doubted.hsmctl(stored, folder=tmp_path)
+    with pytest.raises(Conflict, match="another HSM counts fewer keys"):
+        run(connection, removal(connection))
+
+
+def test_they_refuse_the_plan_if_the_leaving_hsm_has_failed(doubted, stored):
+    FAULTS["hsm-degraded"](doubted)
+    assert "another HSM counts fewer keys" in planned(doubted, stored, f"hsm remove {SICK} {WIDE}").out
+
+
+def test_on_a_quiet_cluster_a_lead_over_one_hsm_is_in_the_plan(doubted, stored):
+    doubted.estate.keys = dict.fromkeys(HSMS, (9.0,) * 20) | {HSMS[2]: (8.0,) * 20}
+    assert "another HSM counts fewer keys" in planned(doubted, stored, f"hsm remove {SICK} {WIDE}").out
+
+
 def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored):
     assert "still to be checked" not in planned(world, stored, f"hsm remove {SICK} {WIDE}").out
     has_an_unlisted_key(world)

@@ -31,6 +31,8 @@ class UnlistedCounts:
     """The smallest surplus that the counts would show."""
     is_behind: bool = False
     """Whether it has fewer than one of them. The keys that it has missed can then hide an extra one."""
+    may_settle: bool = False
+    """Whether the counts are so busy, or so few, that later ones can give another answer."""
 
     @property
     def agree(self) -> bool:
@@ -65,11 +67,13 @@ def compare_unlisted(
     leads = [present_gap(counts[leaving_id], counts[other_id], now) for other_id in other_ids]
     lags = [present_gap(counts[other_id], counts[leaving_id], now) for other_id in other_ids]
     may_lead = any(lead.size or lead.is_doubtful for lead in leads)
+    smallest = min(lead.smallest for lead in leads)
     return UnlistedCounts(
         surplus=min(lead.size for lead in leads),
         doubt=f"another HSM counts fewer keys than {leaving_id}" if may_lead else "",
-        smallest=min(lead.smallest for lead in leads),
+        smallest=smallest,
         is_behind=any(lag.size or lag.is_doubtful for lag in lags),
+        may_settle=smallest > 1 or any(gap.is_doubtful for gap in (*leads, *lags)),
     )
 
 
