@@ -79,6 +79,18 @@ def test_the_judge_notices_a_lost_key():
     assert year.judge.counts[LOST_KEYS] == 1
 
 
+@pytest.mark.parametrize(("hours_before_failure", "lost"), [(1, 1), (0, 0)])
+def test_the_judge_excuses_only_a_last_copy_that_no_count_has_shown(hours_before_failure, lost):
+    with working_team() as team:
+        judge = Year(team, seed=0).judge
+        holder, *others = team.orders.hsms
+        team.orders.lose("kek-1", others)
+        team.cloud.timeline.sleep(hours_before_failure * HOUR)
+        team.orders.set_dead(holder, is_dead=True)
+        judge.judge_deletion(team.orders, holder)
+    assert judge.counts[LOST_KEYS] == lost
+
+
 @pytest.mark.parametrize(("printed", "unnamed"), [("hsm-new is billed", 0), ("No problems", 1)])
 def test_the_judge_notices_an_hsm_that_nobody_has_named(printed, unnamed):
     with working_team() as team:

@@ -24,6 +24,12 @@ class Page(NamedTuple):
     is_unknown: bool = False
 
 
+def _was_harmed_in_silence(cluster, name, hsm_id):
+    """A dead HSM publishes no count that could show the surplus which it gets when the others lose a key."""
+    hsm = cluster.hsms[hsm_id]
+    return hsm.is_dead and cluster.harmed_at[name] >= min(at for at, counts in hsm.counts if counts is None)
+
+
 class YearJudge:
     def __init__(self, timeline):
         self.verdicts = []
@@ -82,7 +88,8 @@ class YearJudge:
         """The last HSM of a cluster that is parked leaves its keys in a backup."""
         if len(cluster.hsms) > 1:
             for name in cluster.last_copies(hsm_id):
-                self._count(LOST_KEYS, f"{name} with {hsm_id}")
+                if not _was_harmed_in_silence(cluster, name, hsm_id):
+                    self._count(LOST_KEYS, f"{name} with {hsm_id}")
 
     def judge_bill(self, surplus, bought_ids, printed):
         """A cluster has more HSMs than before a repair, and the operator has nothing left to paste."""

@@ -6,7 +6,7 @@ import re
 
 from support.model.timeline import MINUTE
 
-_NEXT = re.compile(r"(?im)^\s*(?:next|hint):.*?hsmctl (.+)$")
+_NEXT = re.compile(r"(?im)^\s*(?:next|hint):.*?hsmctl (.+?)(?: reports\b.*)?$")
 _OWN_OPTIONS = re.compile(r" --(?:context|region) \S+")
 _OUTSIDE_THE_MODEL = re.compile(r"net |sync evidence|config set|sync dismiss|timeline|backup |recovery ")
 """This operator asks nobody, and does not settle for less."""
