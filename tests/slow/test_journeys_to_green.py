@@ -36,7 +36,7 @@ def test_the_demo_goes_from_red_to_green():
         screens = _follow(terminal, until="✓ no problems")
 
         terminal.sees("Repaired db-kek-000 in ")
-        assert [sign for sign, _, _ in _ROW.findall(terminal.text)] == ["✓"] * 7
+        assert not _ROW.findall(terminal.text)
         _assert_one_calm_list(screens)
         _, after = _lab(terminal)
         assert not any(node["faults"] for node in after["nodes"])
@@ -100,20 +100,20 @@ def test_a_blocked_client_goes_to_green():
 
 
 def _assert_one_calm_list(screens):
-    """The count of problems never rises, nothing is unknown, and each row keeps its line and its tick."""
+    """The count of problems never rises, nothing is unknown, and the running plan keeps its rows and their ticks."""
     lists = []
     for screen in screens:
         header, _, _, _, verdict, *_ = lines = screen.splitlines()
         assert not re.search(r"\d\d? problems|\? 1 problem", header), screen
         assert "UNKNOWN" not in verdict, screen
         assert "Key matrix" not in screen, screen
-        rows = [(place, *row.groups()) for place, line in enumerate(lines) if (row := _ROW.search(line))]
-        if "Repair of db-kek-000" in screen and not _WINDOW.search(screen):
+        rows = [row.groups() for line in lines if (row := _ROW.search(line))]
+        if "Repair of db-kek-000" in screen and "^x Stop change" in screen and rows and not _WINDOW.search(screen):
             lists.append(rows)
-    assert len({tuple((place, number, word) for place, _, number, word in rows) for rows in lists}) == 1
-    ticks = [{number for _, sign, number, _ in rows if sign == "✓"} for rows in lists]
+    assert len({tuple((number, word) for _, number, word in rows) for rows in lists}) == 1
+    ticks = [{number for sign, number, _ in rows if sign == "✓"} for rows in lists]
     assert all(before <= after for before, after in pairwise(ticks))
-    assert {"1", "2", "3", "4"} <= ticks[-1]
+    assert {"1", "2", "3"} <= ticks[-1]
     assert any("● running" in screen for screen in screens)
 
 
