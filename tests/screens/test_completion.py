@@ -103,7 +103,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
         if seconds > 1:
             await stage.pilot.press("escape")
         await stage.sees("key generate is still running")
-        await stage.sees_line("hsmctl", "● 1 op")
+        await stage.sees_line("● Key generate", "no answer yet")
         await stage.enter("stop")
         await stage.pilot.press("q")
         await stage.sees("1 change still running", "no answer yet", "Check before you repeat them")
@@ -112,7 +112,7 @@ async def test_a_command_that_was_sent_off_goes_on_counts_and_is_answered(
         slow.go.set()
         await stage.settle()
         await stage.sees("made at last")
-        await stage.misses("● 1 op")
+        await stage.misses("no answer yet")
 
 
 class Slow:

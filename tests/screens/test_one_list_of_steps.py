@@ -129,7 +129,10 @@ async def test_all_places_name_the_same_step(change, nouns, stopped_in, effects,
             await stage.pilot.press("f")
             await confirm(stage)
             while await held.is_held(stage):
-                numbers.append(assert_one_step(await texts_of(stage, nouns), plan))
+                texts = await texts_of(stage, nouns)
+                numbers.append(assert_one_step(texts, plan))
+                if held.step.action == ClusterAction.WAIT_CLUSTER:
+                    assert "Waiting for AWS" in texts["ceremony"]
                 held.go_on()
             await stage.settle()
             await texts_of(stage, nouns)

@@ -91,7 +91,7 @@ def test_a_second_cluster_with_an_offline_ca_outlasts_its_terminal(terminal):
     terminal.type("billing.crt")
     _review(terminal, "with 3 HSMs")
     _confirm(terminal)
-    terminal.sees("RUNNING +Wait until the cluster is INITIALIZED", seconds=_BRING_UP_SECONDS)
+    terminal.sees("RUNNING +Waiting for AWS", r"step \d+ of \d+: Initialize", seconds=_BRING_UP_SECONDS)
     terminal.hang_up()
 
     _open_cluster(terminal, "billing", "UNSAFE", "f +Resume")

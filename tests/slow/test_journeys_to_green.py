@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 _LONGEST_SECONDS = 600
 """For a busy machine. It is less than the 15 minutes for which a key that went missing just now is waited for."""
-_ROW = re.compile(r"││ ([✓●○–]) (\d)  (Block|Wait|Find|Add|Check|Release|Remove) ")
+_ROW = re.compile(r"││ ([✓●○–]) (\d)  (Block|Wait|Create|Write|Check) ")
 _WINDOW = re.compile(r"esc (cancel|close)")
 
 

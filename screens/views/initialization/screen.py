@@ -410,7 +410,8 @@ class InitializationScreen(BaseScreen):
         unfinished = progress.open_operation
         number = progress.number_of(progress.current or progress.stages[-1])
         if run and run.running:
-            return Mark.PENDING, "running", "Each step is saved. You can leave this view."
+            doing = "Waiting for AWS" if unfinished and unfinished.left[0].waits_for_aws else "Each step is saved"
+            return Mark.PENDING, "running", f"{doing}. You can leave this view."
         if self._error:
             return Mark.UNREADABLE, "unknown", self.runnable(error_text(self._error))
         if self._last_progress is None:

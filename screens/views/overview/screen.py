@@ -362,7 +362,7 @@ class OverviewScreen(ClusterBaseScreen):
             return
         has_room = self.has_class("-tall") and not self._problems_panel.display
         self._repair_panel.entitle(repair.title)
-        self._repair_panel.note("" if has_room else "Sync lists all steps")
+        self._repair_panel.note("" if has_room or not repair.rows else "Sync lists all steps")
         if not has_room:
             repair = repair._replace(rows=())
         self._repair.draw(partial(finished_repair_lines, repair))
