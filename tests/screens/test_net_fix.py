@@ -107,3 +107,16 @@ async def test_panels_appear_only_with_content(tmp_path):
         assert stage.text.count("╭") == 2
         await stage.press("c")
         await stage.sees("Tests from app1", "Notes on app1")
+
+
+async def test_an_enlarged_cause_outlasts_a_new_reading():
+    world = healthy()
+    FAULTS["net-acl-replies"](world)
+    async with opened(world, world.context) as stage:
+        await stage.press("n")
+        await stage.sees("Show and copy all 3 commands")
+        await stage.press("z", "z")
+        await stage.sees("Copy all 3 commands")
+        await stage.press("r")
+        await stage.settle()
+        assert "Copy all 3 commands" in stage.text

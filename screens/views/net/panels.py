@@ -105,6 +105,7 @@ class PathPanels(Area):
         for panel in panels:
             panel.display = False
         super().__init__(*panels, id="explained", classes="rest")
+        self.styles.layout = "grid"
 
     def show(self, selection: Selection | None) -> None:
         """Explain this path; without one, show nothing."""
@@ -125,11 +126,13 @@ class PathPanels(Area):
         self._fit()
 
     def _fit(self) -> None:
+        """Size the panels. Unlike `size`, `outer_size` keeps its value while one panel fills the screen."""
         panels = self._cause_panel, self._path_panel, self._links_panel, self._tests_panel
-        heights = _heights(self._selection, self.size) if self._selection else (0, 0, 0, 0)
+        heights = _heights(self._selection, self.outer_size) if self._selection else (0, 0, 0, 0)
         for panel, height in zip(panels, heights, strict=True):
             panel.display = bool(height)
-            panel.styles.height = height
+        # A height on the panel itself would also hold while it is enlarged.
+        self.styles.grid_rows = [height for height in heights if height] or None
 
 
 def _heights(selection: Selection, room: Size) -> tuple[int, int, int, int]:

@@ -476,7 +476,7 @@ class SyncScreen(ClusterOrTokenScreen):
         hsms_width = size.width * 11 // 20
         if len(self._counts) > MOST_IN_ONE_LIST:
             hsms_width = size.width - max(_LIST_WIDTH, size.width * 2 // 7)
-        self._hsms_panel.styles.width = hsms_width
+        self._hsms_panel.styles.min_width = hsms_width  # a `width` would also hold while it is enlarged
         hsms_height = 0
         if not (self.has_class("-narrow") or self.check.replicas):
             hsms_height = len(self._hsm_lines(Size(hsms_width - 3, half_height)))
