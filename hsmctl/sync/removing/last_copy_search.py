@@ -68,6 +68,7 @@ class LastCopySearch:
         levels: frozenset[EvidenceLevel],
         *,
         gains_hsm: bool,
+        is_plan: bool = False,
         is_preview: bool = False,
     ) -> None:
         """Run the search.
@@ -75,6 +76,7 @@ class LastCopySearch:
         Args:
             levels: The evidence that can be read without a prompt.
             gains_hsm: Whether another HSM joins before the deletion.
+            is_plan: Whether the deletion will search again, with more counts.
             is_preview: Whether to use only AWS and earlier checks. That never clears a deletion.
         """
         self._connection = connection
@@ -101,6 +103,7 @@ class LastCopySearch:
             searched=searched,
             obstacle=self._obstacle,
             gains_hsm=gains_hsm,
+            is_plan=is_plan,
         )
         self.decision = replace(decision, counts={hsm.hsm_id: self._with_earlier_counts(hsm) for hsm in decision.hsms})
         self._note_last_counts()

@@ -166,7 +166,6 @@ class RemovalCheck(Service):
 
         Args:
             since: How new the counts must be.
-            is_plan: Whether to leave the doubts of a busy cluster's counts to the deletion, which waits for more.
         """
         ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
         leaving = ids_with_keys.intersection(inputs.leaving)
@@ -175,7 +174,9 @@ class RemovalCheck(Service):
         is_only_hsm = inputs.is_last and leaving == ids_with_keys
         if is_only_hsm and staying_hsms(cluster, (), self.use(SafetyChecks).known_unhealthy(cluster)):
             return RemovalRisks(basis="the cluster is restored from its backup")
-        search = LastCopySearch(self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm)
+        search = LastCopySearch(
+            self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm, is_plan=is_plan
+        )
         risks = search.risks()
         decision = search.decision
         failures = [risks.failure]
@@ -186,8 +187,7 @@ class RemovalCheck(Service):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             if hsm.is_silent and self.connection.host_names(cluster):
                 failures.append(search.unchecked_staying)
-            if hsm.has_failed or not (is_plan and risks.may_settle):
-                failures.append(hsm.doubt)
+            failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
         return replace(risks, failure=next(filter(None, failures), ""))
 

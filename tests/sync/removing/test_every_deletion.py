@@ -1,6 +1,7 @@
 """Every command that deletes an HSM, and the advice, agree on whether a last copy is at risk."""
 
 import re
+from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import replace
 
@@ -20,7 +21,7 @@ from support.model.last_copies import (
     playing,
     waits,
 )
-from support.model.timeline import DAY, HOUR
+from support.model.timeline import DAY, HOUR, MINUTE
 from support.model.walk import walking
 
 from hsmctl.app.root import root
@@ -249,6 +250,31 @@ def test_a_replacement_on_a_busy_cluster_waits_until_the_new_hsm_has_enough_coun
         waits(2 * HOUR)(scene)
         ran = delete(scene, "hsm replace")
         assert ran.code == ExitCode.OK, ran.err
+
+
+@contextmanager
+def just_enlarged(seed, own_keys):
+    """A busy cluster whose new HSM has only a few counts."""
+    with walking(replace(SETTINGS["key store"], seed=seed, changes_an_hour=600)) as walk:
+        scene = FaultyScene(walk)
+        scene.cloud.before_deletion = lambda *_: None
+        for event in (waits(HOUR), *[gets_new_key] * own_keys, waits(30 * MINUTE)):
+            event(scene)
+        scene.run("hsm add orders --zone eu-central-1a")
+        waits(3 * MINUTE)(scene)
+        yield scene
+
+
+def test_the_few_counts_of_a_new_hsm_hide_no_surplus():
+    with just_enlarged(1, own_keys=12) as scene:
+        assert names_risk(delete(scene, "hsm remove", UNEQUAL))
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_the_few_counts_of_a_new_hsm_do_not_keep_a_healthy_one(seed):
+    with just_enlarged(seed, own_keys=0) as scene:
+        removed = delete(scene, "hsm remove")
+        assert removed.code == ExitCode.OK, removed.err
 
 
 def test_without_a_stored_password_a_silent_hsm_stays_until_the_others_were_checked():

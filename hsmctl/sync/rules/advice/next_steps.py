@@ -590,8 +590,9 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     keys_at_risk = [risk for risk in removal.unshown if risk.finding.subject.topic is Topic.KEYS]
     (leaving,) = removal.hsms
     noted, _ = noted_counts(situation.observations, hsm.hsm_id, max(situation.now - RECENT, leaving.in_sync_at))
-    if keys_at_risk or leaving.extra_keys or leaving.extra_users or noted.is_at_risk:
-        kind = "user" if leaving.extra_users else "key"
+    counted_copies = [copy for copy in leaving.copies_at_risk() if not copy.has_missed_key]
+    if keys_at_risk or counted_copies or noted.is_at_risk:
+        kind = "user" if any(copy.is_user for copy in counted_copies) else "key"
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
         support = _support_step(situation, why)
         return *_mark_due(add, check, support)[:2], replace(support, due=True)

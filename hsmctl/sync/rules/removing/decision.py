@@ -3,7 +3,7 @@
     no HSM stays                                                   at risk
     a listed key or user is not shown on an HSM that stays         at risk (`listed_copies.py`)
     the HSM counts more keys, or more users that nobody listed     at risk, unless known deletions explain that
-    it has missed a key, and some crypto users' keys are unlisted  at risk
+    it is ahead or has missed a key, and some keys are unlisted    at risk
     it is silent, and an open problem hides a last copy            at risk
     its counts cannot be compared                                  a doubt
 
@@ -72,6 +72,8 @@ class RemovalDecision:
     """Why the HSMs were not read one by one."""
     gains_hsm: bool = False
     """Whether another HSM joins before the deletion."""
+    is_plan: bool = False
+    """As for `compare_unlisted`."""
 
     @cached_property
     def staying_ids(self) -> set[str]:
@@ -152,8 +154,8 @@ class LeavingHsm:
             says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
         yield from self._hidden_copies()
-        if owners is not None and self.has_missed_key:
-            says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
+        if owners is not None and self._sign_of_own_keys:
+            says = f"{hsm_id} {self._sign_of_own_keys}, and hsmctl cannot list the keys of {owner_names(owners)}"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         if self.extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
@@ -294,6 +296,15 @@ class LeavingHsm:
         return "The cluster has no READY backup."
 
     @property
+    def _sign_of_own_keys(self) -> str:
+        """Say how it is out of step with the others, unless by a plain surplus; empty if it is not."""
+        if self.has_missed_key:
+            return "has already missed a key"
+        if self.unlisted.is_ahead and not (self.extra_keys or self.is_silent):
+            return "counts more keys than each HSM that can be compared with it"
+        return ""
+
+    @property
     def _are_all_keys_listed(self) -> bool:
         return self.decision.evidence.sees_every_key and not self.is_silent
 
@@ -321,7 +332,10 @@ class LeavingHsm:
     def _compare(self, history: CountsOverTime, problems: Sequence[OpenProblem] = ()) -> UnlistedCounts:
         if self.has_failed or not self.is_counted:
             return history.compare_last(problems)
-        return compare_unlisted(problems, history.samples, self.hsm_id, history.staying_ids, self.decision.now)
+        decision = self.decision
+        return compare_unlisted(
+            problems, history.samples, self.hsm_id, decision.staying_ids, decision.now, is_plan=decision.is_plan
+        )
 
     @property
     def _noted_extra_keys(self) -> int:

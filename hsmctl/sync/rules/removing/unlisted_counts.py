@@ -25,6 +25,8 @@ class UnlistedCounts:
 
     surplus: int = 0
     """How many more it has than each of them."""
+    is_ahead: bool = False
+    """Whether it has more than each of them whose counts could show that. Those of a new HSM may not."""
     doubt: str = ""
     """Why the numbers do not rule a surplus out; empty if they do."""
     smallest: int = 1
@@ -41,11 +43,20 @@ class UnlistedCounts:
 
 
 def compare_unlisted(
-    problems: Sequence[OpenProblem], samples: Samples, leaving_id: str, staying_ids: Collection[str], now: datetime
+    problems: Sequence[OpenProblem],
+    samples: Samples,
+    leaving_id: str,
+    staying_ids: Collection[str],
+    now: datetime,
+    *,
+    is_plan: bool = False,
 ) -> UnlistedCounts:
     """Compare a leaving HSM with each that stays.
 
     Only a reading may say which listed keys an HSM lacks, because any other answer was derived from these counts.
+
+    Args:
+        is_plan: Whether to leave doubtful gaps to the deletion, which waits for more counts.
     """
     lacking_by_key = {}
     for problem in problems:
@@ -66,14 +77,17 @@ def compare_unlisted(
         counts[hsm_id] = {minute: count + lacked_keys for minute, count in hsm_counts.items()}
     leads = [present_gap(counts[leaving_id], counts[other_id], now) for other_id in other_ids]
     lags = [present_gap(counts[other_id], counts[leaving_id], now) for other_id in other_ids]
-    may_lead = any(lead.size or lead.is_doubtful for lead in leads)
+    shown_lead = min((lead.size for lead in leads if lead.size), default=0)
+    may_lead = not is_plan and any(lead.is_doubtful for lead in leads)
+    may_lag = not is_plan and any(lag.is_doubtful for lag in lags)
     smallest = min(lead.smallest for lead in leads)
     return UnlistedCounts(
         surplus=min(lead.size for lead in leads),
-        doubt=f"another HSM counts fewer keys than {leaving_id}" if may_lead else "",
+        is_ahead=all(lead.size or 0 < shown_lead < lead.smallest for lead in leads),
+        doubt=f"another HSM counts fewer keys than {leaving_id}" if shown_lead or may_lead else "",
         smallest=smallest,
-        is_behind=any(lag.size or lag.is_doubtful for lag in lags),
-        may_settle=smallest > 1 or any(gap.is_doubtful for gap in (*leads, *lags)),
+        is_behind=any(lag.size for lag in lags) or may_lag,
+        may_settle=smallest > 1 or may_lead or may_lag,
     )
 
 
