@@ -111,8 +111,8 @@ def _cluster_fault(problem: Problem) -> str:
         return "on hold: nothing can be deleted"
     if problem.cause is Cause.INTERRUPTED:
         return "a change is unfinished"
-    if problem.topic is StatusTopic.KEYS and "key" not in problem.brief:
+    if problem.topic is StatusTopic.KEYS and not problem.sync_finding and problem.cause is not Cause.COPYING:
         return f"keys: {problem.brief}"
-    if problem.topic is StatusTopic.STATE and "cluster" not in problem.brief:
+    if problem.topic is StatusTopic.STATE:
         return f"cluster: {problem.brief}"
     return problem.brief

@@ -171,6 +171,17 @@ def test_the_override_for_a_key_store_is_not_advised_if_it_could_lose_a_user():
     assert "sync evidence" in due_for_failed_hsm("kmsuser", 39, found(user, "users"))
 
 
+@pytest.mark.parametrize(
+    ("hsm_id", "minutes", "title"),
+    [(NEW.hsm_id, 1, "Wait until AWS"), (NEW.hsm_id, 3, "Ask AWS Support"), ("", 1, "Ask AWS Support")],
+)
+def test_an_hsm_that_was_just_ordered_is_awaited_before_aws_lists_it(hsm_id, minutes, title):
+    order = replace(BOUGHT, hsm_id=hsm_id, ended=NOW - minutes * MINUTE)
+    cluster = replace(three_hsms(), hsms=(GOOD, FAILED))
+    situation = Situation(cluster=cluster, now=NOW, actions=EarlierActions(purchases=(order,)))
+    assert failed_hsm_steps(FAILED, situation)[0].title.startswith(title)
+
+
 def due_for_failed_hsm(owner, count, *looks):
     looks += (missing(holders=(GOOD, NEW), read=True), replace(CHECKED, details={UNLISTED_OWNERS: [owner]}))
     totals = {GOOD.hsm_id: 40, NEW.hsm_id: 40, FAILED.hsm_id: count}

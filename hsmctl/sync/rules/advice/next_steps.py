@@ -65,6 +65,8 @@ _CHANGES_OF_HSMS = frozenset({"hsm add", "hsm remove", "hsm replace", "cluster s
 _REMOVALS = frozenset({"hsm remove", "hsm replace"})
 _LONGEST_CREATION = timedelta(hours=1)
 """The time after which an HSM that is still being created is a case for AWS Support."""
+_LISTED_WITHIN = timedelta(minutes=2)
+"""For how long a reading of the cluster can lack an HSM that was just ordered."""
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
 _KEEP_LOCKED_TITLE = "Keep the user locked"
 _AWS_COPIES_KEYS = "AWS copies keys in the background."
@@ -486,9 +488,8 @@ def changing_cluster_steps(situation: Situation) -> Steps:
 
     Until these are done, no other HSM is replaced.
     """
-    for hsm in situation.cluster.hsms:
-        if not hsm.state.settled:
-            return (moving_hsm_step(hsm, situation),)
+    if waits := _waits_for_aws(situation):
+        return waits
     for hsm in situation.failed_hsms:
         return tuple(step for step in failed_hsm_steps(hsm, situation) if not step.done)
     return ()
@@ -554,8 +555,24 @@ def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
     if hsm.state is HsmState.CREATE_IN_PROGRESS and any(situation.now - at >= _LONGEST_CREATION for at in order_times):
         says = f"{hsm.hsm_id} was ordered more than an hour ago, and is still being created."
         return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, due=True)
+    return _wait_for_hsm_step(hsm.hsm_id, situation)
+
+
+def _wait_for_hsm_step(hsm_id: str, situation: Situation) -> NextStep:
     command = Command("hsm wait", cluster=situation.cluster.cluster_id)
-    return NextStep(StepAction.WAIT, f"Wait until AWS has finished with {hsm.hsm_id}", "", command, due=True)
+    return NextStep(StepAction.WAIT, f"Wait until AWS has finished with {hsm_id}", "", command, due=True)
+
+
+def _waits_for_aws(situation: Situation) -> Steps:
+    """Return the step for an HSM that is joining or leaving, even if it is too new to be listed; else nothing."""
+    for hsm in situation.cluster.hsms:
+        if not hsm.state.settled:
+            return (moving_hsm_step(hsm, situation),)
+    for purchase in situation.actions.purchases:
+        is_unlisted = bool(purchase.hsm_id) and not situation.roster.find(purchase.hsm_id)
+        if is_unlisted and situation.now - purchase.ended < _LISTED_WITHIN:
+            return (_wait_for_hsm_step(purchase.hsm_id, situation),)
+    return ()
 
 
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
@@ -564,8 +581,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     If it may have the last copy of a key, they add another and leave it there.
     """
     leaving_ids = (hsm.hsm_id,)
-    if moving_hsm := next((other for other in situation.cluster.hsms if not other.state.settled), None):
-        return (moving_hsm_step(moving_hsm, situation),)
+    if waits := _waits_for_aws(situation):
+        return waits
     if hsm.creation_failed:
         if situation.hold:
             return _mark_due(
