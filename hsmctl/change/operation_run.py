@@ -334,6 +334,8 @@ class OperationRun:
                 checks_began = self.clock.monotonic()
                 self._check(record, results, {})
                 are_checks_slow |= self.clock.monotonic() - checks_began > _CHECKS_VALID.total_seconds()
+            if expires or isinstance(text, AfterPause):  # the step's change is still to come
+                raise_if_stopped()
             if expires and self.clock.now() > expires:
                 why = "the safety checks are out of date, for example because this machine slept"
                 raise Unreachable(

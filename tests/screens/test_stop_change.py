@@ -10,7 +10,7 @@ from support.world import CLUSTER, NOW, World, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.clock import SystemClock, stoppable
-from hsmctl.change.rules.event import StepDone
+from hsmctl.change.rules.event import AfterPause, StepDone
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.hsms import Hsms
@@ -63,6 +63,32 @@ def test_no_step_is_started_after_a_stop(during_checks, tmp_path):
     assert connection.operations.holder(operation) is None
 
 
+@pytest.mark.parametrize(
+    ("message", "fresh_checks", "is_changed"),
+    [(AfterPause("approved"), False, False), ("calling DeleteHsm", True, False), ("half done", False, True)],
+)
+def test_a_step_that_has_begun_stops_only_before_its_change(message, fresh_checks, is_changed, tmp_path):
+    world = World()
+    connection = world.hsmctl(folder=tmp_path)
+    plan = connection.use(Hsms).plan_add(world.plane.held[CLUSTER], ["eu-central-1a"], {})
+    playbook = playbook_of(connection, plan.noun)
+    request = Event()
+    changes = []
+
+    def change(*_):
+        request.set()
+        yield message
+        changes.append(True)
+        return {}
+
+    action = plan.steps[0].action
+    runner = replace(playbook.runners[action], run=change, fresh_checks=fresh_checks)
+    playbook = replace(playbook, runners={**playbook.runners, action: runner})
+    with stoppable(request), pytest.raises(KeyboardInterrupt):
+        list(connection.operations.apply(plan, playbook))
+    assert bool(changes) is is_changed
+
+
 async def add_hsm(stage, held):
     earlier_runs = len(stage.app.session.fleet.runs)
     await stage.enter("add eu-central-1b")
@@ -106,6 +132,12 @@ async def test_without_a_change_there_is_nothing_to_stop():
     async with opened() as stage:
         await stage.press("ctrl+x")
         await stage.sees("No change with steps is running")
+
+
+async def test_a_command_that_was_given_ctrl_x_keeps_it():
+    async with staged(World().hsmctl(), keymap={"sync": "ctrl+x"}, every=NEVER) as stage:
+        await stage.press("ctrl+x")
+        assert stage.app.screen.noun == "sync"
 
 
 async def test_f_waits_for_the_first_status(monkeypatch):

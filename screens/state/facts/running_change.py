@@ -57,7 +57,7 @@ class RunningChange:
     risk: str = ""
     """A sentence about a danger that the operation has left behind; it is shown before the result."""
     stop_request: ThreadEvent = field(default_factory=ThreadEvent, compare=False)
-    """Setting it stops a change that this UI runs: at once while it waits, and else before its next step."""
+    """Setting it stops a change that this UI runs: at once while it waits, else before a step or a deletion."""
 
     @property
     def title(self) -> str:
