@@ -20,14 +20,14 @@ from hsmctl.net.rules.links import Link, LinkKind, LinkState
 from hsmctl.screens.state.content.events import caller_name, event_title, read_events
 from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.views.timeline.recent_events import RecentEvents, event_lines, read_recent_actions
-from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow
+from hsmctl.screens.views.timeline.screen import EVENT_COLUMNS, TimelineRow, event_rows
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.status.rules import event_titles
 from hsmctl.status.rules.event_actions import join_into_actions
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.status import cluster_status
-from hsmctl.status.rules.timeline import EventSource, audit_log_events, convert_trail_event, journal_events
+from hsmctl.status.rules.timeline import GAP, EventSource, audit_log_events, convert_trail_event, journal_events
 
 pytestmark = pytest.mark.extended
 
@@ -42,11 +42,11 @@ def text(spans):
 
 def link_events(*readings):
     """The events after the one link of app3 was seen in these states."""
-    watched = WatchedLinks(World().hsmctl())
+    watched = WatchedLinks()
     for state in readings:
         link = Link(kind=LinkKind.VPN_TUNNEL, id="vpn-1", tunnel="203.0.113.1", state=state)
         reach = ClientReach(verdicts={}, link_states={"app3": [link]})
-        watched.watch(cluster_status(Facts(cluster=three_hsms(), at=NOW, reach=Ok(reach))))
+        watched.watch(cluster_status(Facts(cluster=three_hsms(), at=NOW, reach=Ok(reach))), NOW)
     return watched.events.get(CLUSTER, ())
 
 
@@ -134,6 +134,12 @@ def test_the_overview_has_a_pass_only_after_a_failure_and_no_source(exit_codes, 
     assert [text(line).strip() for line in lines] == titles
 
 
+def test_several_gaps_in_an_audit_log_are_no_command():
+    entries = audit_log_events(HSMS[0], [logged(number, "CN_LOGIN") for number in (1, 5, 9)], NOW)
+    (row,) = event_rows([entry for entry in entries if entry.what == GAP], frozenset())
+    assert row.what == "Missing in the audit log: entries in 2 places"
+
+
 def test_events_keeps_repeated_passes():
     assert [event_title(shown) for shown in happenings(checked(0, 0))] == [
         "Passed: sync check (2 times, last at 02:10)"
@@ -181,6 +187,7 @@ async def test_a_tunnel_that_goes_down_and_comes_back_is_listed_on_both_screens(
         world.network.snapshot = scenario("vpn-without-tunnels")["snapshot"]
         await stage.press("r")
         await stage.sees("app1: its VPN is down", "▲ Went down: VPN tunnel 203.0.113.1 of app1")
+        connection.use_new_settings(None)  # as after any change that saves a setting
         await stage.press("8")
         await stage.sees("Went down: VPN tunnel")
         world.network.snapshot = one_tunnel

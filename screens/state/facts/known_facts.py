@@ -25,6 +25,7 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan, without_checklist
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
@@ -67,6 +68,7 @@ class KnownFacts:
         self.planned: Mapping[str, PlannedChange | None] = {}
         """By cluster id: what ran while the clusters were listed. An earlier or later status cannot explain them."""
         self.repairs = WatchedRepairs()
+        self.links = WatchedLinks()
         self._hosts: dict[str, HostChecks] = {}
         """By cluster id. A status does not ask the hosts, so it does not replace these."""
         self._status_facts: dict[str, Facts] = {}
@@ -133,6 +135,8 @@ class KnownFacts:
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
             self.repairs.watch(status, _changes_of(status.cluster, changes), now)
+            if cluster_id in self._status_facts:
+                self.links.watch(status, now)
             if status.facts and (check := checks.get(cluster_id)):
                 overtaken = not check.waiting_for and _is_outdated(check, status.facts, status.problems)
                 if overtaken != check.is_overtaken:

@@ -1,7 +1,7 @@
 """Turns the changes of a client's VPN, Direct Connect or peering into events.
 
-No log that hsmctl reads records them, so `open_sessions` has every new status passed to `WatchedLinks`. An event has
-the time at which the change was seen, and lasts until the UI ends.
+No log that hsmctl reads records them, so `ContextSession` passes every new status to `WatchedLinks`. An event has the
+time at which the change was seen, and lasts until the UI ends.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from datetime import datetime
 
 from hsmctl.base.evidence import Ok
 from hsmctl.base.text_format import list_names
-from hsmctl.connection import Connection, Service
 from hsmctl.net.rules.links import Link, LinkKind, LinkState
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.timeline import EventSource, Importance, TimelineEvent
@@ -25,17 +24,16 @@ _KIND_WORDS = {
 }
 
 
-class WatchedLinks(Service):
+class WatchedLinks:
     """Remembers whether each link was last seen up or down. A reading that cannot tell changes nothing."""
 
-    def __init__(self, connection: Connection) -> None:
-        super().__init__(connection)
+    def __init__(self) -> None:
         self.events: dict[str, tuple[TimelineEvent, ...]] = {}
         """By cluster id, oldest first."""
         self._states: dict[tuple[str, str, int], LinkState] = {}
         """By cluster id, name of the link and IP version."""
 
-    def watch(self, status: ClusterStatus) -> None:
+    def watch(self, status: ClusterStatus, now: datetime) -> None:
         """Add an event for each link whose state differs from the last one seen."""
         if status.facts is None or not isinstance(status.facts.reach, Ok):
             return
@@ -52,7 +50,7 @@ class WatchedLinks(Service):
                     changes.setdefault((link.name, link.state), {})[client] = link
         self._states.update(seen_states)
         for link_by_client in changes.values():
-            event = _link_event(next(iter(link_by_client.values())), list(link_by_client), self.clock.now())
+            event = _link_event(next(iter(link_by_client.values())), list(link_by_client), now)
             self.events[cluster_id] = (*self.events.get(cluster_id, ()), event)
 
 

@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.state.facts.sync_check import CheckOptions, SyncCheck
     from hsmctl.screens.state.session.outside_changes import Circumstances
     from hsmctl.state.rules.observation import Memory
+    from hsmctl.status.rules.timeline import TimelineEvent
 
 SLOW_SECONDS = 1.5
 """The response time in seconds from which AWS counts as slow."""
@@ -435,6 +436,10 @@ class ContextSession:
         if self._facts.repairs.finished.pop(cluster.cluster_id, None):
             self._set_fleet(self.fleet)
 
+    def link_events(self, cluster: Cluster) -> tuple[TimelineEvent, ...]:
+        """Return when the links of the cluster's clients were seen to go down or come back, oldest first."""
+        return self._facts.links.events.get(cluster.cluster_id, ())
+
     async def read_holds(self) -> None:
         """Read the holds on clusters; if that fails, the last known ones stay, with the error."""
         from hsmctl.change.storage import HoldsUnread
@@ -690,11 +695,9 @@ class ContextSession:
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         # A destructive operation can leave a danger behind; `risk` is the warning that is shown before its result.
         if run.operation_id and plan.destructive:
-            from hsmctl.cluster.rules.takeover import takeover_warning_after  # the first frame does not wait for it
-
             with suppress(HsmctlError):  # the journal may be what has failed
                 operation = await call(partial(self.connection.operations.find, run.operation_id))
-                run = replace(run, risk=playbook.risk(operation) or takeover_warning_after(operation))
+                run = replace(run, risk=playbook.risk(operation))
         return run
 
     def _complete_hint(self, error: HsmctlError, cluster_id: str | None) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -246,18 +245,8 @@ def open_sessions(opened: OpenedContexts, publish: Callable[[FleetState], None])
     sessions = []
     for connection in opened.connections:
         session_type = LabSession if connection.context.kind is ContextKind.LAB else ContextSession
-        sessions.append(session_type(connection, partial(_watch_links_and_publish, connection, publish)))
+        sessions.append(session_type(connection, publish))
     return SessionGroup(sessions, opened.closed)
-
-
-def _watch_links_and_publish(connection: Connection, publish: Callable[[FleetState], None], fleet: FleetState) -> None:
-    """Note the links that have gone down or come back, whichever screen is shown."""
-    if fleet.statuses:
-        from hsmctl.screens.state.facts.watched_links import WatchedLinks  # the first frame imports no rules
-
-        for status in fleet.statuses.values():
-            connection.use(WatchedLinks).watch(status)
-    publish(fleet)
 
 
 def _merge_first_wins(mappings: Iterable[Mapping[str, T]]) -> Mapping[str, T]:

@@ -45,7 +45,6 @@ from hsmctl.screens.state.commands.command_list import (
 from hsmctl.screens.state.content.hsm_figures import figures_by_zone, last_hour
 from hsmctl.screens.state.facts.mark_rank import is_problem
 from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED
-from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_verdict import area_marks, cluster_verdict
 from hsmctl.screens.views.hsm.details import hsm_description
@@ -416,7 +415,7 @@ class OverviewScreen(ClusterBaseScreen):
         if self.fleet.error is LAB_STOPPED:
             return NOT_READ
         if self._recent_events:
-            link_events = self.session.connection.use(WatchedLinks).events.get(self.cluster.cluster_id, ())
+            link_events = self.session.link_events(self.cluster)
             return list(recent_events.event_lines(self._recent_events, link_events, room))
         return READING
 

@@ -32,7 +32,6 @@ from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
 from hsmctl.screens.state.content.events import SOURCES, caller_name, event_mark, event_title, read_events
-from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
@@ -44,7 +43,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
 from hsmctl.screens.widgets.table import Table
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
 from hsmctl.status.rules.event_titles import opcode_title
-from hsmctl.status.rules.timeline import EventSource, Importance, SourceRead, Timeline, TimelineEvent
+from hsmctl.status.rules.timeline import GAP, EventSource, Importance, SourceRead, Timeline, TimelineEvent
 
 _RESOURCE_WIDTH = 15
 """The width of the WHERE column."""
@@ -84,6 +83,8 @@ class TimelineRow:
     @property
     def what(self) -> str:
         """Return what happened."""
+        if self.is_group and self.last.what == GAP:
+            return f"Missing in the audit log: entries in {len(self.fold.members):,} places"
         if self.is_group:
             kind = capital(opcode_title(self.last.what, has_failed=bool(self.last.failed)))
             return f"{kind} ({len(self.fold.members):,} times)"
@@ -263,7 +264,7 @@ class TimelineScreen(ClusterBaseScreen):
 
     @property
     def _link_events(self) -> Sequence[TimelineEvent]:
-        return self.session.connection.use(WatchedLinks).events.get(self.cluster.cluster_id, ())
+        return self.session.link_events(self.cluster)
 
     def show(self) -> None:
         """Also list a link that has just gone down or come back."""
