@@ -402,7 +402,7 @@ def _notify_result(app: SessionApp, run: RunningChange) -> None:
     """
     result = "Done; x shows the result"
     if run.was_stopped:
-        result = f"Stopped. {run.how_to_continue}"
+        result = f"Stopped. {run.how_to_continue} {run.billing}".rstrip()
     elif run.error is not None:
         result = capital(error_text(run.error))
     if run.risk:

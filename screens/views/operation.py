@@ -207,7 +207,8 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     if entry.elsewhere:
         yield from note_lines(sign(Mark.PENDING), f"Running {entry.elsewhere}", width)
     elif entry.run and entry.run.was_stopped:
-        yield from note_lines(sign(Mark.ATTENTION), "Stopped; requests already sent continue", width)
+        stopped = f"Stopped; requests already sent continue. {entry.run.billing}"
+        yield from note_lines(sign(Mark.ATTENTION), stopped.rstrip(), width)
     elif entry.error:
         yield from note_lines(sign(Mark.BAD), entry.error, width)
     elif entry.interrupted:

@@ -17,9 +17,9 @@ from textual.widgets import Button, Static
 
 from hsmctl.base.marks import Mark
 from hsmctl.screens.state.background.background_threads import call
-from hsmctl.screens.state.content.stop_effects import StopEffects, read_stop_effects
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.stop_effects import StopEffects, read_stop_effects
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
@@ -113,5 +113,7 @@ def _effect_lines(effects: StopEffects) -> Iterator[Spans]:
         yield (("The cluster stays on hold.", TextRole.PLAIN),)
     if effects.billed:
         yield (("Still billed:", TextRole.STRONG),)
+    elif not effects.error:
+        yield (("So far it has bought nothing.", TextRole.PLAIN),)
     for thing in effects.billed:
         yield ((f"  {thing}", TextRole.PLAIN),)

@@ -119,7 +119,9 @@ async def test_all_places_name_the_same_step(change, nouns, stopped_in, effects,
                 held.go_on()
             await stage.sees("Stopped. To continue")
             await stage.settle()
-            stopped_at = assert_one_step(await texts_of(stage, nouns), plan)
+            texts = await texts_of(stage, nouns)
+            stopped_at = assert_one_step(texts, plan)
+            assert "Still billed: HSM" in texts["operation"]
 
         connection = connect()
         held = HeldChanges(connection)

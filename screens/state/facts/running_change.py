@@ -56,6 +56,8 @@ class RunningChange:
     error: HsmctlError | None = None
     risk: str = ""
     """A sentence about a danger that the operation has left behind; it is shown before the result."""
+    billed: tuple[str, ...] = ()
+    """What a stopped change has bought, each with its cost."""
     stop_request: ThreadEvent = field(default_factory=ThreadEvent, compare=False)
     """Setting it stops a change that this UI runs: at once while it waits, else before a step or a deletion."""
 
@@ -89,6 +91,13 @@ class RunningChange:
         if self.operation_id:
             return "To continue later, press x and then f."
         return "To continue later, start the change again."
+
+    @property
+    def billing(self) -> str:
+        """A sentence about what a stopped change has bought; empty if nothing."""
+        if self.billed:
+            return f"Still billed: {', '.join(self.billed)}."
+        return ""
 
     @property
     def position(self) -> str:

@@ -676,6 +676,7 @@ class ContextSession:
         from hsmctl.change.rules.event import StepDone
         from hsmctl.change.saving import has_saved
         from hsmctl.screens.state.facts.running_change import RunningChange, with_error, with_event
+        from hsmctl.screens.state.session.stop_effects import read_stop_effects
 
         clock = self.connection.clock
         run = RunningChange(plan=plan, began=clock.now(), done=done)
@@ -692,6 +693,9 @@ class ContextSession:
         except HsmctlError as error:
             self._complete_hint(error, plan.cluster_id)
             run = with_error(run, error, clock.now())
+            if run.was_stopped:  # it can have bought something while the operator was asked
+                effects = await call(partial(read_stop_effects, self.connection, run))
+                run = replace(run, billed=effects.billed)
             self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         # A destructive operation can leave a danger behind; `risk` is the warning that is shown before its result.
         if run.operation_id and plan.destructive:

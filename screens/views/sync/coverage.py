@@ -122,9 +122,7 @@ def row_clues(row: Compared, evidence: ClusterEvidence) -> Iterator[Clue]:
     if row.mark is not Mark.REPORTED:
         yield _not_checked_clue(row, evidence)
     else:
-        connection_text = (
-            f"{evidence.host} was connected to {evidence.connected} of {pluralize(len(evidence.active), 'HSM')}."
-        )
+        connection_text = evidence.connection_sentence
         if row.kind is EvidenceKind.QUORUM:
             yield Clue(
                 "The HSMs need the same approvals", f'No value is "inconsistent". {connection_text}', ClueSource.CLI

@@ -24,12 +24,12 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
-from hsmctl.base.text_format import join_first_names
+from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.cluster.rules.audit_log import AuditEntry, find_missing_entries
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.host.rules.mtls import Anchor
 from hsmctl.host.rules.quorum import QuorumToken, QuorumValues
-from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.host.rules.reported import ReportedKey, connected_hsms
 from hsmctl.host.rules.serving import SkippedHost
 from hsmctl.host.rules.user import FULL, UNKNOWN, HsmInfo, HsmUser
 from hsmctl.password.rules.stored_password import StoredPassword
@@ -525,6 +525,13 @@ class ClusterEvidence:
     def members(self) -> int:
         """Return the number of HSMs that hold keys and users."""
         return len(self.member_ids)
+
+    @property
+    def connection_sentence(self) -> str:
+        """Say how many HSMs the host reached. One that is not ACTIVE can be among them."""
+        if (self.connected or 0) > len(self.active):
+            return f"{self.host} was connected to {connected_hsms(self.connected or 0, len(self.active))}."
+        return f"{self.host} was connected to {self.connected} of {pluralize(len(self.active), 'HSM')}."
 
     @property
     def reaches_all(self) -> bool:

@@ -202,12 +202,10 @@ def _listing_clue(key: ReportedKey, age: KeyPast, evidence: ClusterEvidence) -> 
     That is usually the key's coverage. But the SDK's key availability check can refuse a whole listing because of one
     key (`unavailable_keys`), and the other keys of that listing are then unknown.
     """
-    connection_sentence = f"{evidence.host} was connected to {evidence.connected} of {len(evidence.active)} HSMs."
-    says = f'Its cluster-coverage is "{key.coverage}". {connection_sentence}'
+    says = f'Its cluster-coverage is "{key.coverage}". {evidence.connection_sentence}'
     if key in evidence.unavailable_keys:
-        says = (
-            f"The key availability check refused the whole listing, so more keys may be affected. {connection_sentence}"
-        )
+        refusal = "The key availability check refused the whole listing, so more keys may be affected."
+        says = f"{refusal} {evidence.connection_sentence}"
     if age.was_everywhere:
         says += " An earlier check listed it on every HSM."
     return Clue("The key is not on every HSM", says, ClueSource.CLI)
