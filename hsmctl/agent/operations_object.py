@@ -23,8 +23,8 @@ from hsmctl.agent.operations_token import (
 )
 
 _CKO_DATA = 0
-_CKO_CERTIFICATE = 1
 """The only class whose objects can have equal fingerprints and different public values."""
+_CKO_CERTIFICATE = 1
 _PUBLIC_VALUES: Mapping[int, tuple[str, ...]] = {
     0: ("value", "application", "object_id"),
     1: ("value", "subject", "issuer", "serial_number"),
