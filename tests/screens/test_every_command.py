@@ -78,6 +78,7 @@ EVERYWHERE: dict[str, tuple[str, Seen]] = {
     "region": ("", "to switch, type :region NAME"),
     "theme": ("hsmctl-contrast", lambda stage: stage.app.theme == "hsmctl-contrast"),
     "stop": ("", "stopped waiting"),
+    "halt": ("", "No change with steps is running"),
     "quit": ("", lambda stage: stage.app.return_code == 0),
     "fleet": ("", "No problems found in"),
     "cluster": ("", _shows("cluster")),
@@ -216,7 +217,12 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "replace": ("", "Create an HSM"),
     },
     "operation": {"resume": ("", "only an interrupted operation"), "abandon": ("", "can be abandoned")},
-    "lab": {"inject": ("", ":inject"), "clear": ("", ":clear"), "play": ("", ":play")},
+    "lab": {
+        "inject": ("", ":inject"),
+        "clear": ("", ":clear"),
+        "play": ("", ":play"),
+        "new": ("", "cluster up NAME"),
+    },
     "integration": {
         **{verb: ("", f"integration {verb}") for verb in ("apply", "plan", "guide")},
         "remove_integration": ("", "integration remove"),
