@@ -15,7 +15,7 @@ import sys
 import termios
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -84,7 +84,9 @@ def tabs(env: dict[str, str]) -> None:
             os.write(fd, b"\x1b" if move is TYPING else b"")
             idle(fd, 0.5)
         os.write(fd, b"q")
-        os.waitpid(pid, 0)
+        with suppress(OSError):  # the terminal closes; until then a full one would block the UI
+            while os.read(fd, 65_536):
+                pass
 
 
 def idle(fd: int, seconds: float) -> None:
