@@ -8,11 +8,14 @@ from textual.events import Key
 
 from hsmctl.app.form_fields import Form, FormAnswer
 from hsmctl.base.secret import Prompt, PromptKind
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.widgets.allow_window import AllowWindow
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.password_window import PasswordWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
 from hsmctl.screens.widgets.reason_window import ReasonWindow
+from hsmctl.screens.widgets.stop_window import StopWindow
 from hsmctl.screens.widgets.window import ReadingWindow, Window
 
 pytestmark = pytest.mark.extended
@@ -24,7 +27,23 @@ WINDOWS = {
     "PasswordWindow": lambda _: PasswordWindow(Prompt(PromptKind.PASSWORD, "admin")),
     "QuitWindow": lambda _: QuitWindow((), ("key generate",)),
     "ReasonWindow": lambda _: ReasonWindow("Release the hold", (), "Release", "it is replaced"),
+    "StopWindow": lambda app: stop_window(app.session),
 }
+
+
+def stop_window(session):
+    now = session.connection.clock.now()
+    plan = Plan(
+        title="add an HSM",
+        region="",
+        account="",
+        made_at=now,
+        cluster_id=None,
+        steps=(Step(action="wait", says="wait"),),
+    )
+    run = RunningChange(plan=plan, began=now)
+    session.fleet = session.fleet._replace(runs=(run,))
+    return StopWindow(session, run)
 
 
 async def press_at(stage, key, *times):
@@ -43,7 +62,7 @@ def test_every_window_that_returns_a_decision_is_covered():
 
 @pytest.mark.parametrize("name", WINDOWS)
 async def test_only_a_new_key_press_answers_a_window(name):
-    key = "ctrl+j" if name == "QuitWindow" else "enter"
+    key = "ctrl+j" if name in ("QuitWindow", "StopWindow") else "enter"
     async with opened() as stage:
         stage.app.key_queue.reaction_seconds = 0.4
         typed_ahead = monotonic()

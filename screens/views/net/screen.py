@@ -352,7 +352,7 @@ class NetScreen(ClusterBaseScreen):
         hsms = self._reachability.hsms
         if self.pair:
             self._chosen_hsm = hsms[(hsms.index(self.pair.hsm) + 1) % len(hsms)]
-            self._redraw_matrix()
+            self._show_rows()
 
     async def action_fix(self) -> None:
         """Open the fix of the shown path. If it has none, go to the client that has a problem."""
@@ -516,18 +516,23 @@ class NetScreen(ClusterBaseScreen):
         self._reachability = replace(
             self._reachability, past_tests=self._past_tests(), hsm_problems=dict(self._hsm_problems())
         )
-        reachability = self._reachability
-        size = self.app.size
-        zones = {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
         self._verdict = None
-        if reachability.pairs:
-            self._verdict = reachability.verdict(zones)
+        if self._reachability.pairs:
+            self._verdict = self._reachability.verdict(self._zones)
         self._shown_problems = self.known_problems
-        columns = client_columns(reachability, self._shown_problems, zones, self._chosen_hsm, size.width - 2)
-        self.matrix.show(reachability.client_paths, columns)
-        self.set_class(not reachability.pairs, "-empty")
-        self._show_path()
+        self.set_class(not self._reachability.pairs, "-empty")
+        self._show_rows()
         self.verdict.update()
+
+    def _show_rows(self) -> None:
+        width = self.app.size.width - 2
+        columns = client_columns(self._reachability, self.known_problems, self._zones, self._chosen_hsm, width)
+        self.matrix.show(self._reachability.client_paths, columns)
+        self._show_path()
+
+    @property
+    def _zones(self) -> dict[str, str]:
+        return {hsm.hsm_id: hsm.zone for hsm in self.cluster.hsms}
 
     def _verdict_lines(self, room: Size) -> list[Spans]:
         reachability = self._reachability
