@@ -45,7 +45,7 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
         await stage.sees(f"hsm replace {HSMS[2]} --repair", " f  Replace hsm-")
         burst(stage, "\r")
         await stage.sees(f"› {HSMS[2]}", "1 problem on this HSM", "Peers", "] scrolls down")
-        await stage.press(*["right_square_bracket"] * 3)
+        await stage.press(*["right_square_bracket"] * 2)
         await stage.sees_line("Unhealthy", "█", "yes")
         await stage.settle()
         world.audit.logs[HSMS[2]] = [logged(0, "CN_CREATE_USER", user="carol")]

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import instant, pluralize
+from hsmctl.base.text_format import and_more, instant, pluralize
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.facts.last_known import KnownCluster, LastKnown
@@ -146,7 +146,7 @@ def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
         return f"{pluralize(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     worst, *others = problems
     name = _summary(cluster, [worst]) if _is_missing_key(worst) else problem_name(worst)
-    return f"{name} (and {len(others):,} more)" if others else name
+    return f"{name} ({and_more(len(others))})" if others else name
 
 
 def _is_missing_key(problem: Problem) -> bool:
