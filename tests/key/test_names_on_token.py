@@ -103,4 +103,5 @@ def test_lint_passes_with_a_shared_id_and_its_advice_ends_that(world):
     findings = world.key("lint --rule KY-08 --on alpha -o json").document["data"]["findings"]
     fix = next(each["fix"] for each in findings if each["label"] == "left")
     world.key(fix.removeprefix("hsmctl key ").replace("HEX", "7e58") + " --confirm alpha")
-    assert "same id" not in world.key("lint --rule KY-08 --on alpha").out
+    findings = world.key("lint --rule KY-08 --on alpha -o json").document["data"]["findings"]
+    assert {finding["label"] for finding in findings}.isdisjoint({"left", "right"})
