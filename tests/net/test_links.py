@@ -264,7 +264,7 @@ def test_a_lost_link_has_an_alert_under_its_own_name():
         assert 'topic="reach",cause=~"link-down"' in alert.expression(StatusSeverity.WARNING)
 
 
-@pytest.mark.parametrize(("size", "keys"), [((120, 40), ()), ((80, 24), ("d",))])
+@pytest.mark.parametrize(("size", "keys"), [((120, 40), ()), ((80, 24), ("d", "end"))])
 async def test_the_network_screen_lists_the_links_of_another_account(size, keys):
     organization = Organization(with_backup(direct_connect=False), "192.168.50.7", {"tgw-1": NETWORK})
     world = organization.world()

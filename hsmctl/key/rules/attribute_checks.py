@@ -79,9 +79,13 @@ def label_check(keys: Sequence[Key], users_of: Callable[[Key], Collection[str]])
             return Broken(f"has the same label as {_others(with_label - 1, object_class)}")
         with_id = max(id_counts[object_class, key.identity.key_id, user] for user in users_of(key))
         if with_id > 1:  # Java and Oracle Key Vault can then use none of them
+            public_half = key.identity._replace(object_class=ObjectClass.PUBLIC)
+            is_pair = object_class is ObjectClass.PRIVATE and any(
+                other.identity == public_half for other in namesakes.get(label, ())
+            )
             return Broken(
                 f"has the same id as {_others(with_id - 1, object_class)}",
-                Command("key set", Blank("KEY"), Blank("id=HEX"), cluster=SAME_CLUSTER),
+                Command("key set", Blank("KEY"), Blank("id=HEX"), cluster=SAME_CLUSTER, options={"--pair": is_pair}),
                 shares_id=True,
                 stops="applications no longer find the key by its old id",
             )
