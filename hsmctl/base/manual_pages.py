@@ -35,7 +35,7 @@ SECTIONS: Mapping[str, Section] = {
     "kms-choose": Section("kms", "KMS or CloudHSM"),
     "tokens": Section("keys", "Tokens"),
     "tour": Section("lab", "Tour"),
-    "unattended": Section("security", "Passwords and unattended use"),
+    "unattended": Section("passwords", "Store passwords for unattended use"),
     "verdicts": Section("output", "Results and symbols"),
 }
 """The sections that have a help topic of their own. Earlier releases had pages of these names, and their messages and

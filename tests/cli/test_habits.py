@@ -60,7 +60,7 @@ def test_help_searches_the_manual_and_lists_headings_first():
     [
         ("laptop", "keys: Set up"),
         ("workstations", "keys: Set up"),
-        ("passwords CI", "security: Passwords and unattended use"),
+        ("passwords CI", "passwords: Store passwords for unattended use"),
         ("k8s docker", "client-hosts: Kubernetes and Docker"),
     ],
 )

@@ -91,7 +91,7 @@ def test_the_index_has_every_command() -> None:
     [
         ("net", FindingCode),
         ("posture", choices("key", "lint", "rule")),
-        ("security", choices("iam", "policy", "policy_name")),
+        ("permissions", choices("iam", "policy", "policy_name")),
         ("output", [str(int(code)) for code in ExitCode]),
         ("configuration", [*CONTEXT_KEYS, *TOKEN_KEYS, *CLIENT_KEYS, *UI_KEYS]),
         ("ui", [command.name for command in ALL]),

@@ -211,9 +211,9 @@ def test_restore_a_backup(lab: Rehearsal) -> None:
     assert "connected to 2 of 2 ACTIVE HSMs" in output(page.follow(), "client add")
 
 
-@compares_output("security", "Where passwords are kept")
+@compares_output("passwords", "Store passwords for unattended use")
 def test_unattended_use(lab: Rehearsal) -> None:
-    page = ManualPage("unattended", lab, CONFIG)
+    page = ManualPage("passwords", lab, CONFIG)
     page.replacements["ROLE"] = "provisioner"
     page.leave_out("operation resume ID")  # tests/access/test_password_change.py interrupts the change
     page.follow()

@@ -150,7 +150,7 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 
     If the context says where the user's password is kept, a new one is generated, and replaces the old one there.
     That is refused while another cluster reads the same place. The old password is kept for backups; see
-    `hsmctl help unattended`.
+    `hsmctl help passwords`.
     """
     return run_change(
         session, options, lambda: _user_accounts(session).plan_password(*reach.resolve(session), name, sink)
