@@ -46,17 +46,29 @@ class Selection(NamedTuple):
     known_problems: KnownProblems
     now: datetime
 
+    def has_client_panels_of(self, other: Selection) -> bool:
+        """Return whether the links and tests are those of `other`; they do not depend on the chosen HSM."""
+        return self.reachability is other.reachability and self._replace(pair=other.pair, now=other.now) == other
+
     def link_lines(self, room: Size) -> list[Spans]:
         """Return the table of the client's links; nothing if it has none."""
         links = self.reachability.links.get(self.paths.client, ())
         return link_lines(links, self.reachability.histories, self.now, room.width)
 
+    def tested_pairs(self) -> list[PairResult]:
+        """Return the client's paths to the present HSMs; nothing unless one of them was tested."""
+        hsm_ids = {hsm.hsm_id for hsm in self.cluster.hsms}
+        pairs = [pair for pair in self.paths.pairs.values() if pair.hsm in hsm_ids]
+        if any(self.reachability.answer(pair) or self.reachability.past_test(pair) for pair in pairs):
+            return pairs
+        return []
+
     def test_lines(self, room: Size) -> Sequence[Spans]:
         """Return the client's test of each HSM, worst first and in as many columns as fit; nothing without a test."""
         reachability = self.reachability
         hsms = {hsm.hsm_id: hsm for hsm in self.cluster.hsms}
-        pairs = [pair for pair in self.paths.pairs.values() if pair.hsm in hsms]
-        if not any(reachability.answer(pair) or reachability.past_test(pair) for pair in pairs):
+        pairs = self.tested_pairs()
+        if not pairs:
             return ()
         marks = {
             pair.hsm: sign_of(hsm_subject(pair.hsm), self.known_problems, reachability.mark(pair)) for pair in pairs
@@ -109,16 +121,21 @@ class PathPanels(Area):
 
     def show(self, selection: Selection | None) -> None:
         """Explain this path; without one, show nothing."""
+        shown = self._selection
+        has_client_panels = bool(shown and selection and selection.has_client_panels_of(shown))
+        if shown and selection and has_client_panels and selection.pair is shown.pair:
+            return
         self._selection = selection
         if selection:
             client = selection.paths.name
             self._cause_panel.entitle(cause_title(selection.reachability, selection.pair))
             self._path_panel.entitle(f"Path {client} → {selection.pair.hsm}")
-            self._links_panel.entitle(f"Links of {client}")
-            self._tests_panel.entitle(f"Tests from {client}")
             self._path.draw(partial(path_lines, selection.reachability, selection.pair))
-            self._links.draw(selection.link_lines)
-            self._tests.draw(selection.test_lines)
+            if not has_client_panels:
+                self._links_panel.entitle(f"Links of {client}")
+                self._tests_panel.entitle(f"Tests from {client}")
+                self._links.draw(selection.link_lines)
+                self._tests.draw(selection.test_lines)
         self._fit()
 
     def on_resize(self) -> None:
@@ -171,5 +188,6 @@ def _heights(selection: Selection, room: Size) -> tuple[int, int, int, int]:
         1 if cause else _LEAST_TABLE_HEIGHT,
     )
     available -= cause
-    tests = framed(len(selection.test_lines(inside(available))), available, _LEAST_TABLE_HEIGHT)
+    tested_count = len(selection.tested_pairs())
+    tests = framed(tested_count + 1, available, _LEAST_TABLE_HEIGHT) if tested_count else 0
     return cause, path, links, tests
