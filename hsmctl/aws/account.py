@@ -15,7 +15,7 @@ from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, ids_and_names
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, ids_and_names
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.cluster_names import ClusterNames
@@ -140,6 +140,10 @@ class Account:
                 f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
             )
         return clusters[0]
+
+    def current_hsms(self, cluster_id: str) -> tuple[Hsm, ...]:
+        """Return the HSMs that a cluster has now, whatever listing is cached."""
+        return tuple(hsm for cluster in self._aws.plane.clusters([cluster_id]) for hsm in cluster.hsms)
 
     def find_in_any_region(self, cluster_id: str) -> Cluster:
         """Return the cluster with this id, in this region or in another one, where clones often are."""

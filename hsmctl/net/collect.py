@@ -17,14 +17,14 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, HsmctlError, UsageError
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clients import client_hint
 from hsmctl.base.settings.clusters import every_variant
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.answers import CollectedAnswers, MissingData, SharedAnswers, ask_ahead
-from hsmctl.net.endpoints import Endpoints
+from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.needed_objects import AnswersSoFar, NeededObject, client_objects, fully_listed_groups_and_subnets
@@ -179,6 +179,35 @@ class NetCollector(Service):
         if others and not ends.members and _has_fix_to_try(collection):
             return self._add_other_clients(collection, others, shared_answers)
         return collection
+
+    def collect_for_check(self, ends: Endpoints, *, port: int = PORTS[0], hsm_id: str | None = None) -> Collection:
+        """Collect as `collect` does, but leave out an HSM that was deleted after the cluster was listed.
+
+        Its missing interface would be reported as a blocked path. It stays if `hsm_id` names it, or no other remains.
+        """
+        collection = self.collect(ends, port=port, hsm_id=hsm_id)
+        deleted_ids = self._deleted_hsm_ids(collection) - {hsm_id}
+        remaining = tuple(hsm for hsm in ends.cluster.hsms if hsm.hsm_id not in deleted_ids)
+        if not (deleted_ids and remaining):
+            return collection
+        cluster = replace(ends.cluster, hsms=remaining)
+        return replace(collection, ends=replace(collection.ends, cluster=cluster), asked=_selected_hsm(cluster, hsm_id))
+
+    def _deleted_hsm_ids(self, collection: Collection) -> set[str]:
+        """Return the HSMs that have lost their interface because they are gone; ask AWS only if one is missing."""
+        cluster = collection.ends.cluster
+        rows = collection.sections.get(NetworkKind.INTERFACES)
+        if not isinstance(rows, Sequence):  # they could not be read
+            return set()
+        interface_ids = {row.get("NetworkInterfaceId") for row in rows}
+        unconnected_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.eni_id not in interface_ids}
+        if not unconnected_ids:
+            return set()
+        try:
+            current = replace(cluster, hsms=self.account.current_hsms(cluster.cluster_id))
+        except HsmctlError:  # the missing interface is then reported
+            return set()
+        return unconnected_ids - {hsm.hsm_id for hsm in without_absent_hsms(current).hsms}
 
     def _registered_clients(self, cluster: Cluster) -> list[Client]:
         clients = []

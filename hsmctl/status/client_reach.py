@@ -37,10 +37,11 @@ def read_client_reach(connection: Connection, cluster: Cluster) -> ClientReach:
     if not (present_cluster.hsms and clients):
         return ClientReach(verdicts={})
     endpoints = Endpoints(cluster=present_cluster, clients=clients, families=families_of(clients))
-    inquiry = load(connection.use(NetCollector).collect(endpoints).document)
+    collection = connection.use(NetCollector).collect_for_check(endpoints)
+    inquiry = load(collection.document)
     # `asked` would select one HSM; None has all of them checked.
     pairs = explain(replace(inquiry, asked=None)).pairs
-    return reach_by_paths(connection, present_cluster, entries, pairs, client_links(inquiry, pairs))
+    return reach_by_paths(connection, collection.ends.cluster, entries, pairs, client_links(inquiry, pairs))
 
 
 def families_of(clients: Iterable[Client]) -> tuple[int, ...]:

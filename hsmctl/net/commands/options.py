@@ -216,7 +216,7 @@ def read_json(file: Path) -> object:
 def collect_snapshot(session: Session, ends: Endpoints, net_options: NetOptions) -> Collection:
     """Read the network between these clients and HSMs from AWS."""
     collector = session.connection.use(NetCollector)
-    return collector.collect(ends, port=net_options.first_port, hsm_id=net_options.hsm)
+    return collector.collect_for_check(ends, port=net_options.first_port, hsm_id=net_options.hsm)
 
 
 def resolve_endpoints(

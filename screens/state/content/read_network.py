@@ -55,8 +55,8 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     clients = tuple(map(parse_typed_client, dict.fromkeys((*names_by_source, *extra_clients))))
     if not clients or not cluster.hsms:
         return Reachability()
-    families = families_of(clients)
-    collection = connection.use(NetCollector).collect(Endpoints(cluster=cluster, clients=clients, families=families))
+    endpoints = Endpoints(cluster=cluster, clients=clients, families=families_of(clients))
+    collection = connection.use(NetCollector).collect_for_check(endpoints)
     # Parse the snapshot into the input of `explain`. With `asked=None`, no HSM is singled out.
     inquiry = replace(load(collection.document), asked=None)
     pairs = explain(inquiry).pairs
@@ -71,7 +71,7 @@ def _analyze_paths(connection: Connection, cluster: Cluster, extra_clients: Sequ
     return Reachability(
         pairs=for_shell(pairs, connection.context, cluster.cluster_id),
         names=names_by_source,
-        reach=reach_by_paths(connection, cluster, entries, pairs, links),
+        reach=reach_by_paths(connection, collection.ends.cluster, entries, pairs, links),
         admissions=for_shell(advice_by_client, connection.context),
         # A hole is data that could not be read. If another `account` owns it, no request has failed.
         failed_requests=sum(not hole.account for hole in collection.holes),
