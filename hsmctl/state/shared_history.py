@@ -37,7 +37,7 @@ from hsmctl.state.rules.check_file import (
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
 from hsmctl.state.rules.observation import NEVER, Memory, Observation
-from hsmctl.state.rules.ownership import back_from_team, for_team, own_findings
+from hsmctl.state.rules.ownership import as_received, back_from_team, for_team, own_findings
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.state.shared_journal import NOT_SENT, OUT_OF_DATE, SharedJournal
 from hsmctl.token.rules.key import Identity
@@ -116,7 +116,7 @@ class SharedHistory:
         except BucketFailed as error:
             self._bucket.warn(OUT_OF_DATE, error)
             return local_memory
-        memory = _merge_memories(team_memory, local_memory)
+        memory = self._merge(team_memory, local_memory)
         if memory != local_memory:
             self._keep_copy(cluster_id, team_memory)
         self._send(cluster_id, memory, version)
@@ -131,9 +131,7 @@ class SharedHistory:
         except BucketFailed as error:
             self._bucket.warn(NOT_SENT, error)
             return self._local.change_memory(cluster_id, change)
-        memory = self._local.change_memory(
-            cluster_id, lambda local_memory: change(_merge_memories(team_memory, local_memory))
-        )
+        memory = self._local.change_memory(cluster_id, lambda own: change(self._merge(team_memory, own)))
         self._send(cluster_id, memory, version)
         return memory
 
@@ -170,12 +168,15 @@ class SharedHistory:
                     self._keep_copy(cluster_id, sent)
                     return
                 team, version = self._fetch(cluster_id)
-                memory = _merge_memories(team, memory)
+                memory = self._merge(team, memory)
             raise Unreachable(f"{self._bucket.url}/{key}", "too many machines are writing to it", "try again")
 
     def _keep_copy(self, cluster_id: str, team: Memory | None) -> None:
         with suppress(Unreachable):  # the bucket has them
-            self._local.change_memory(cluster_id, partial(_merge_memories, team))
+            self._local.change_memory(cluster_id, partial(self._merge, team))
+
+    def _merge(self, team: Memory | None, local_memory: Memory) -> Memory:
+        return _merge_memories(team, local_memory, self._machine)
 
     def queue(self, checks: Iterable[PastCheck]) -> None:
         """Store checks on this machine until `flush` has sent them."""
@@ -228,7 +229,7 @@ class SharedHistory:
             return self._cached_listing[2]
 
 
-def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
+def _merge_memories(team: Memory | None, local_memory: Memory, machine: Callable[[], str]) -> Memory:
     """Return the team's observations with this machine's unsent ones, and with the findings that it keeps to itself.
 
     They are sorted by `position`, an observation's time moved past all that were stored before it, because the
@@ -250,7 +251,7 @@ def _merge_memories(team: Memory | None, local_memory: Memory) -> Memory:
         if own := made_here.get(_identity(observation)):
             merged.append(back_from_team(observation, own))
         else:
-            merged.append(replace(observation, is_received=True))
+            merged.append(as_received(observation, machine))
     for observation in local_memory.observations:
         if _identity(observation) in arrived:
             continue

@@ -342,6 +342,34 @@ def test_a_problem_that_was_found_while_s3_was_down_reaches_the_team_later():
         assert alarms(reader)
 
 
+def outage_of_s3(colleague):
+    colleague.team.bucket.down = True
+
+
+def write_in_between(colleague):
+    bucket = colleague.team.bucket
+    key = memory_key(colleague.team.orders.cluster_id)
+
+    def write_first(_):
+        bucket.before_put = lambda _: None
+        bucket.overwrite(key, team_file(colleague))
+
+    bucket.before_put = write_first
+
+
+@pytest.mark.parametrize("disturb", [outage_of_s3, write_in_between])
+def test_a_repaired_local_ends_for_everybody_although_the_first_write_fails(disturb):
+    with two_machines(are_clients=True) as (finder, reader):
+        repair = old_addresses(LOCAL)(finder)
+        run(finder, CLIENT_CHECK)
+        repair()
+        disturb(reader)
+        run(finder, CLIENT_CHECK)
+        finder.team.bucket.recover()
+        assert alarms(finder) == []
+        assert alarms(reader) == []
+
+
 MEMBERS_OF_0_7_0 = {"subject", "id", "says", "name", "cause", "key", "partial", "new", "hsms", "holders", "details"}
 
 

@@ -13,6 +13,7 @@ weighs what other machines have seen.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime, timedelta
 
@@ -116,3 +117,12 @@ def back_from_team(shared: Observation, own: Observation) -> Observation:
     """Undo `for_team`. The team's copy of an observation is `shared`, and knows which other problems have ended."""
     findings = (finding for finding in shared.findings if not (finding.machine or _stays_here(finding)))
     return replace(shared, findings=(*findings, *own_findings(own)))
+
+
+def as_received(shared: Observation, machine: Callable[[], str]) -> Observation:
+    """Return one of the team's observations that this machine has not made, or no longer keeps.
+
+    Its own notice in such an observation has ended here, and only a failed write has left it in the team's file.
+    """
+    findings = (finding for finding in shared.findings if not finding.machine or finding.machine != machine())
+    return replace(shared, findings=tuple(findings), is_received=True)
