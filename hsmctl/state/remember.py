@@ -104,20 +104,24 @@ def remember_hosts(
         sentences: For each subject that was checked, one sentence for each problem. No sentence means that the subject
             is in order, which closes its earlier problems.
         cause: A code for the kind of problem, which is stored in each finding; empty for none.
-        is_untested: Tells whether the check has left out what an earlier problem is about, which then stays.
+        is_untested: Tells whether the check has left out what an earlier problem is about, which keeps its age.
         own_sentences: Those that are about this machine's access to the host. With one, only its own problems end.
     """
     memory = recall_if_readable(history, cluster_id, now)
-    earlier = (problem.finding for problem in unclosed_problems(memory.observations))
-    findings = (
-        *(sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject]),
-        *(finding for finding in earlier if finding.subject in sentences and is_untested(finding)),
-    )
+    earlier = [problem.finding for problem in unclosed_problems(memory.observations)]
+    found = (sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
     findings = tuple(
-        replace(finding, whose=Whose.OBSERVER) if finding.says in own_sentences else finding for finding in findings
+        replace(finding, whose=Whose.OBSERVER) if finding.says in own_sentences else finding for finding in found
     )
-    subjects = frozenset(map(failed_attempt, sentences) if own_sentences else sentences)
-    observation = Observation(at=now, scope=Scope(subjects=subjects), findings=findings)
+    if own_sentences:
+        subjects = frozenset(map(failed_attempt, sentences))
+        sightings = {}
+    else:
+        partly_seen = {finding.subject for finding in earlier if finding.subject in sentences and is_untested(finding)}
+        subjects = frozenset(sentences.keys() - partly_seen)
+        tested = (finding for finding in earlier if finding.subject in partly_seen and not is_untested(finding))
+        sightings = {finding.problem_id: Sighting.IN_ORDER for finding in tested}
+    observation = Observation(at=now, scope=Scope(subjects=subjects), findings=findings, sightings=sightings)
     remember(history, cluster_id, memory, [observation])
 
 

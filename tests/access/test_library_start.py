@@ -243,3 +243,21 @@ def test_status_knows_it_until_the_library_has_been_seen_to_start(world):
     del world.tokens.errors["app1"]
     hsmctl(world, "client", "check")
     assert SAYS not in hsmctl(world, "status").out
+
+
+def test_a_check_that_cannot_try_the_library_does_not_say_that_it_has_seen_it_fail(world):
+    hsmctl(world, "client", "check", "app1")
+    world.tokens.errors["app1"] = NO_PYTHON
+    world.clock.sleep(3 * 3600)
+    hsmctl(world, "client", "check", "app1")
+    assert "last seen 3 h ago" in " ".join(hsmctl(world, "status", "-o", "wide").out.split())
+
+
+def test_a_check_that_cannot_try_the_library_closes_the_other_problems_of_its_host(world):
+    hsmctl(world, "client", "check", "app1")
+    world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    hsmctl(world, "client", "check", "app1")
+    del world.consoles.cluster.down["app1"]
+    world.tokens.errors["app1"] = NO_PYTHON
+    hsmctl(world, "client", "check", "app1")
+    assert stored_owners(world) == [Whose.HOST]
