@@ -167,7 +167,7 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
     sessions = app.sessions
     if summary := _problem_summary(sessions):
         yield Part(summary, ATTENTION)
-    if hold := _hold_text(screen, roomy=roomy):
+    if hold := _hold_text(screen):
         yield Part(((f" {hold} ", TextRole.WARN_CHIP),), ATTENTION)
     if sessions.many and sessions.read < sessions.total:
         yield Part(((f"{sessions.read} of {sessions.total} regions read", TextRole.WARN),), FLEET)
@@ -190,15 +190,13 @@ def _status_parts(screen: DataScreen, *, roomy: bool) -> Iterator[Part]:
         yield Part(((data_age, TextRole.MUTED),), REFRESH, is_optional=True)
 
 
-def _hold_text(screen: DataScreen, *, roomy: bool) -> str:
+def _hold_text(screen: DataScreen) -> str:
     """Say whether the cluster on the screen is on hold; a screen of all clusters says how many are."""
     fleet = screen.hsmctl_app.sessions.fleet
     held_ids = fleet.holds.keys() & {cluster.cluster_id for cluster in fleet.clusters or ()}
     if screen.cluster is None or screen.noun in (FLEET.name, ATTENTION.name):
-        return f"{len(held_ids)} ON HOLD" if held_ids else ""
-    if screen.cluster.cluster_id not in held_ids:
-        return ""
-    return "ON HOLD" if roomy else "HOLD"
+        return f"NO DELETING ({len(held_ids)})" if held_ids else ""
+    return "NO DELETING" if screen.cluster.cluster_id in held_ids else ""
 
 
 def _problem_summary(sessions: SessionGroup) -> Spans:

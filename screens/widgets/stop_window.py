@@ -1,6 +1,7 @@
 """The window that asks before a running change is stopped, and says what that would leave behind.
 
-The change goes on while the window is open, so the text follows it from step to step.
+The change goes on while the window is open, so the text follows it from step to step. Stop is accepted only once
+the effects are shown, or have been declared unknown.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import VerticalGroup
 from textual.widgets import Button, Static
 
+from hsmctl.base.errors import Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.running_change import RunningChange
@@ -22,10 +24,13 @@ from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.session.stop_effects import StopEffects, read_stop_effects
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
+from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import Frame, Window, button_row
 
 _POLL_SECONDS = 1.0
+_PATIENCE_SECONDS = 3.0
+"""How long a shared journal that does not answer may keep the operator from stopping."""
 
 
 class StopWindow(Window[None]):
@@ -65,6 +70,7 @@ class StopWindow(Window[None]):
         """Start to follow the change."""
         self._follow()
         self.set_interval(_POLL_SECONDS, self._follow)
+        self.set_timer(_PATIENCE_SECONDS, self._stop_waiting)
 
     def _follow(self) -> None:
         run = self._run
@@ -73,11 +79,20 @@ class StopWindow(Window[None]):
             self.dismiss(None)
         elif progress != self._read_for:
             self._read_for = progress
-            self._show_effects(run)
+            self._read_effects(run)
 
     @work(exclusive=True, description="")
-    async def _show_effects(self, run: RunningChange) -> None:
-        self._effects = await call(partial(read_stop_effects, self._session.connection, run))
+    async def _read_effects(self, run: RunningChange) -> None:
+        self._show_effects(await call(partial(read_stop_effects, self._session.connection, run)))
+
+    def _stop_waiting(self) -> None:
+        if self._effects is None:
+            self._show_effects(StopEffects(error=Unreachable("the journal", "no answer yet", "")))
+
+    def _show_effects(self, effects: StopEffects) -> None:
+        if effects != self._effects:
+            key_queue_of(self).note_shown()
+        self._effects = effects
         self._text.update(content(self._lines()))
 
     def _lines(self) -> Iterator[Spans]:
@@ -99,7 +114,9 @@ class StopWindow(Window[None]):
     @on(Button.Pressed, "#apply")
     def action_stop_change(self) -> None:
         """Ask the change to stop."""
-        if self.is_answered():
+        if self._effects is None:
+            self.show_too_early()
+        elif self.is_answered():
             self._run.stop_request.set()
             self.dismiss(None)
 
@@ -110,7 +127,7 @@ def _effect_lines(effects: StopEffects) -> Iterator[Spans]:
     if effects.error:
         yield sign(Mark.UNREADABLE), (f" What it leaves behind is unknown: {effects.error}", TextRole.WARN)
     if effects.is_held:
-        yield (("The cluster stays on hold.", TextRole.PLAIN),)
+        yield (("Deletions stay blocked by the hold.", TextRole.PLAIN),)
     if effects.billed:
         yield (("Still billed:", TextRole.STRONG),)
     elif not effects.error:

@@ -13,6 +13,7 @@ from textual.geometry import Size
 
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings import ContextKind
+from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.operation import OperationState, StepRecord, new_operation
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.audit_log import OPCODES
@@ -120,6 +121,29 @@ def test_every_event_keeps_its_outcome_at_every_width():
                 kept, is_cut, _ = words.partition("…")
                 assert kept.startswith(outcome), (columns, words)
                 assert not is_cut or title.startswith(kept.strip()[: len(title)]), (columns, words)
+
+
+def operation_event(state, **step_fields):
+    """The event of an operation that began at NOW and was last updated a day later."""
+    plan = World().hsmctl().plan("cluster", "replace an HSM", three_hsms(), ())
+    step = StepRecord(number=1, step=Step(action="wait", says="wait"), **step_fields)
+    operation = replace(new_operation("op-1", plan), state=state, steps=(step,), updated_at=NOW + DAY)
+    (record,) = journal_events([RECORD | {"kind": "operation-started"}], CLUSTER)
+    (action,) = join_into_actions([replace(record, reference="op-1")], [operation], NOW)
+    return action
+
+
+@pytest.mark.parametrize(
+    ("state", "error", "at"),
+    [(OperationState.FINISHED, "", NOW + DAY), (OperationState.OPEN, "no", NOW + DAY), (OperationState.OPEN, "", NOW)],
+)
+def test_an_operation_has_the_time_of_its_outcome(state, error, at):
+    assert operation_event(state, error=error).at == at
+
+
+def test_a_repair_that_became_needless_has_replaced_nothing():
+    action = operation_event(OperationState.FINISHED, found={ENDED_EARLY: "every HSM has the key now"})
+    assert event_title(action) == "Ended early: Replace an HSM: every HSM has the key now"
 
 
 @pytest.mark.parametrize(

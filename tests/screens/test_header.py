@@ -122,11 +122,11 @@ async def test_the_header_says_which_cluster_is_on_hold():
     for cluster_id in (CLUSTER, "cluster-elsewhere22"):
         world.estate.held[cluster_id] = Hold(cluster_id=cluster_id, reason="audit", set_at=NOW, set_by="ann")
     async with opened(world) as stage:
-        await stage.sees_line(" 1 ON HOLD ", "read-only")
+        await stage.sees_line(" NO DELETING (1) ", "read-only")
         await stage.enter(f"backups {CLUSTER}")
-        await stage.sees_line("  HOLD ", "read-only")
+        await stage.sees_line(" NO DELETING  ", "read-only")
         await stage.enter(f"backups {OTHER}")
-        await stage.misses(" HOLD ")
+        await stage.misses("NO DELETING")
 
 
 @pytest.mark.parametrize(("cluster_id", "name"), [(CLUSTER, "lab"), (OTHER, OTHER)])

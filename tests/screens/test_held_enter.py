@@ -68,6 +68,7 @@ async def test_only_a_new_key_press_answers_a_window(name):
         typed_ahead = monotonic()
         window = WINDOWS[name](stage.app)
         await stage.app.push_screen(window)
+        await stage.misses("Reading what it leaves behind")
         await press_at(stage, key, typed_ahead)
         assert stage.app.screen is window
         # The key goes down in a window above, and begins to repeat after the reaction time.

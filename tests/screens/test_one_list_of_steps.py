@@ -2,22 +2,35 @@
 
 import re
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 
 import pytest
 from support.initialization.empty_region import CONTEXT, EmptyRegion
 from support.model.faulty_hsm import lacks_key, with_fault
 from support.model.judge import Change
+from support.model.timeline import MachineClock
 from support.routine.world import RoutineWorld
 from support.screens.held_changes import HeldChanges
 from support.screens.stage import NEVER, staged
+from support.world import HSMS, NOW, World, three_hsms
 
+from hsmctl.base.clock import raise_if_stopped
+from hsmctl.change.rules.event import OperationFinished, OperationStarted, StepDone
+from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import remove_steps
+from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps
+from hsmctl.screens.state.facts.watched_repairs import with_running_plan
+from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
+from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 pytestmark = pytest.mark.extended
 
 SIZE = (120, 40)
+FINISH = Step(action=ClusterAction.FINISH_REPAIR, says="check the cluster")
 COUNT = re.compile(r"[Ss]tep (\d+) of (\d+)")
 CURRENT_ROW = re.compile(r"│ ?[●▲] +(\d+) +(\w+(?: \w+)?)")
 
@@ -81,6 +94,84 @@ def assert_one_step(texts, plan):
     return number
 
 
+def removal(*later_steps):
+    """A plan that deletes the first HSM."""
+    cluster = three_hsms()
+    steps = remove_steps(cluster, cluster.hsms[:1], (), {})
+    return World().hsmctl().plan("cluster", "delete", cluster, (*steps, *later_steps))
+
+
+@pytest.mark.parametrize(
+    ("later_steps", "subject", "action", "shown"),
+    [
+        ((FINISH,), "kek", StepAction.REPLACE, f"Delete {HSMS[0]}"),
+        ((FINISH,), HSMS[0], StepAction.REPLACE, f"Delete {HSMS[0]}"),
+        ((FINISH,), HSMS[1], StepAction.REPLACE, "Wait until the running change"),
+        ((), "kek", StepAction.REPLACE, "Wait until the running change"),
+        ((), "kek", StepAction.HOLD, "Its own step"),
+        ((FINISH,), "", StepAction.REPLACE, "Its own step"),
+    ],
+)
+def test_a_repair_shows_only_the_steps_of_its_own_plan(later_steps, subject, action, shown):
+    faulty_ids = (subject if subject in HSMS else HSMS[0],)
+    due = NextStep(action, "Its own step", "", due=True)
+    checklist = Repair(subject=subject, faulty_ids=faulty_ids, rows=(RepairRow("", False),), current=0, due=due)
+    problem = Problem(
+        topic=StatusTopic.HSM,
+        severity=StatusSeverity.CRITICAL,
+        cause=Cause.STATE,
+        brief="",
+        says="",
+        remedy=Remedy(repair=checklist),
+    )
+    run = RunningChange(plan=removal(*later_steps), began=NOW)
+    assert with_running_plan(problem, [run]).remedy.repair.due.title.startswith(shown)
+
+
+async def test_a_sequel_may_have_more_steps_than_its_plan():
+    plan = replace(removal(), steps=(FINISH,))
+    connection = World().hsmctl()
+    events = [OperationStarted("op-1", plan), OperationStarted("op-2", removal(FINISH)), StepDone(3, {})]
+    events.append(OperationFinished("op-2", {}))
+    async with staged(connection, every=NEVER) as stage:
+        run = await stage.app.session._run_operation(plan, None, lambda: iter(events))
+    assert run.done == 3
+
+
+async def test_a_repair_that_is_stopped_in_its_wait_is_started_again(monkeypatch, tmp_path):
+    sleep = MachineClock.sleep
+
+    def stoppable_sleep(clock, seconds):
+        raise_if_stopped()
+        sleep(clock, seconds)
+
+    monkeypatch.setattr(MachineClock, "sleep", stoppable_sleep)
+    with repair(tmp_path) as (connect, line):
+        connection = connect()
+        held = HeldChanges(connection)
+        async with staged(connection, SIZE, start_on="overview", every=NEVER) as stage:
+            await stage.enter("arm")
+            await stage.enter(line)
+            await confirm(stage)
+            while await held.is_held(stage):
+                if held.step.action == ClusterAction.WAIT_KEY_COPY:
+                    await stage.pilot.press("ctrl+x")
+                    await stage.sees("stay blocked by the hold", "bought nothing", "start the change again")
+                    await stage.pilot.press("ctrl+j")
+                held.go_on()
+            await stage.sees("Stopped. To continue")
+            await stage.settle()
+            assert connection.holds.all()
+            await stage.enter("arm")
+            await stage.enter(line)
+            await confirm(stage)
+            await stage.until(lambda: len(stage.app.session.fleet.runs) == 2, "the second repair")
+            while await held.is_held(stage):
+                held.go_on()
+            assert stage.app.session.fleet.runs[-1].error is None
+            assert not connection.holds.all()
+
+
 async def test_the_time_of_a_plan_includes_its_wait_for_the_copy(tmp_path):
     with repair(tmp_path) as (connect, line):
         async with staged(connect(), SIZE, start_on="overview", every=NEVER) as stage:
@@ -93,7 +184,12 @@ async def test_the_time_of_a_plan_includes_its_wait_for_the_copy(tmp_path):
 @pytest.mark.parametrize(
     ("change", "nouns", "stopped_in", "effects"),
     [
-        (repair, ("overview", "sync", "attention"), ClusterAction.CREATE_HSM, ("stays on hold", "billed by the hour")),
+        (
+            repair,
+            ("overview", "sync", "attention"),
+            ClusterAction.CREATE_HSM,
+            ("stay blocked by the hold", "billed by the hour"),
+        ),
         (scale, ("cluster",), ClusterAction.CREATE_HSM, ("billed by the hour",)),
         (bring_up, ("ceremony",), ClusterAction.INITIALIZE, ("open to takeover", "1.60 USD per hour")),
     ],

@@ -10,6 +10,7 @@ from support.world import CLUSTER, NOW, World, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.clock import SystemClock, stoppable
+from hsmctl.base.errors import Unreachable
 from hsmctl.change.rules.event import AfterPause, StepDone
 from hsmctl.change.rules.operation import StepState
 from hsmctl.change.storage import Hold
@@ -18,6 +19,8 @@ from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.session import context_session
 from hsmctl.screens.state.session.status_reads import read_status
+from hsmctl.screens.state.session.stop_effects import StopEffects
+from hsmctl.screens.widgets import stop_window
 
 pytestmark = pytest.mark.extended
 
@@ -128,6 +131,34 @@ async def test_enter_keeps_a_change_running_and_x_opens_on_the_one_that_runs(tmp
         await stage.misses("Stop this change?")
 
 
+@pytest.mark.parametrize("is_answered", [True, False])
+async def test_a_stop_waits_for_its_warning_but_not_for_ever(is_answered, monkeypatch, tmp_path):
+    answers = Event()
+
+    def slow_effects(*_):
+        answers.wait(PATIENCE)
+        return StopEffects(risk="lab is open to takeover")
+
+    monkeypatch.setattr(stop_window, "read_stop_effects", slow_effects)
+    monkeypatch.setattr(stop_window, "_PATIENCE_SECONDS", NEVER if is_answered else 0.01)
+    connection = World().hsmctl(folder=tmp_path)
+    held = HeldChanges(connection)
+    async with staged(connection, start_on="overview", every=NEVER) as stage:
+        await stage.enter("arm")
+        await add_hsm(stage, held)
+        request = stage.app.session.fleet.runs[0].stop_request
+        await stage.pilot.press("ctrl+x")
+        if is_answered:
+            await stage.pilot.press("ctrl+j")
+            assert not request.is_set()
+            answers.set()
+        await stage.sees("open to takeover" if is_answered else "What it leaves behind is unknown")
+        await stage.pilot.press("ctrl+j")
+        assert request.is_set()
+        answers.set()
+        await finish(stage, held)
+
+
 async def test_without_a_change_there_is_nothing_to_stop():
     async with opened() as stage:
         await stage.press("ctrl+x")
@@ -157,6 +188,21 @@ async def test_f_waits_for_the_first_status(monkeypatch):
         await stage.sees("Reading the cluster, to find the next step")
         answers.set()
         await stage.sees("Allow changes for 10 min?")
+
+
+async def test_f_releases_no_hold_after_the_first_status_has_failed(monkeypatch):
+    world = World()
+    world.estate.held[CLUSTER] = HOLD
+
+    def failed_status(_):
+        raise Unreachable("AWS", "no answer", "")
+
+    monkeypatch.setattr(context_session, "read_status", failed_status)
+    async with staged(world.hsmctl(), (120, 40), start_on="overview", every=NEVER) as stage:
+        await stage.sees("Keep the hold: what it protects could not be read")
+        await stage.press("f")
+        assert "Allow changes" not in stage.text
+        assert "Release the hold" not in stage.text
 
 
 @pytest.mark.parametrize(

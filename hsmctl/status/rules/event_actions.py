@@ -19,6 +19,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from itertools import chain
 
+from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import StepUser
@@ -187,7 +188,7 @@ def _with_deleted_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
 
 
 def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[TimelineEvent]:
-    """Replace the records of an operation, and the events that it caused, by one action."""
+    """Replace the records of an operation, and the events that it caused, by one action at the time of its outcome."""
     records = [
         event for event in events if event.source is EventSource.JOURNAL and event.reference == operation.operation_id
     ]
@@ -199,6 +200,8 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
         is_part = event.reference == operation.operation_id or _is_effect(event, operation, records)
         (parts if is_part else others).append(event)
     action = with_parts(replace(records[0], title=_operation_title(operation), failed=operation.error), parts)
+    if operation.state is not OperationState.OPEN or operation.error:
+        action = replace(action, at=operation.updated_at or action.at)
     if operation.state is OperationState.FINISHED:
         action = replace(action, failed="", weight=Importance.CHANGE)
     return [*others, action]
@@ -234,6 +237,8 @@ def _changed_user(step: Step) -> str | None:
 
 def _operation_title(operation: Operation) -> str:
     title = operation.plan.title[:1].upper() + operation.plan.title[1:]
+    if why := operation.found.get(ENDED_EARLY):
+        return f"ended early: {title}: {why}"
     if operation.state is not OperationState.OPEN:
         return f"{operation.state}: {title}"
     if operation.error:

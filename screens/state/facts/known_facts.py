@@ -39,6 +39,7 @@ NewerFacts = Mapping[str, Any]
 HostChecks = Mapping[str, Outcome[tuple[ClientFinding, ...]]]
 """What a check has found, by client host."""
 _NOT_YET_KNOWN = Remedy(suggestion=Fix(says="Checking whether the hold is still needed."))
+_NOT_KNOWN = Remedy(suggestion=Fix(says="Keep the hold: what it protects could not be read."))
 
 
 class _Sources(NamedTuple):
@@ -157,15 +158,18 @@ class KnownFacts:
     def _shown_problems(
         self, status: ClusterStatus, fleet: FleetState, now: datetime, changes: Sequence[RunningChange]
     ) -> tuple[Problem, ...]:
-        """Return the cluster's problems. A hold gets no advice before the first readings have shown what it is for."""
+        """Return the cluster's problems. A hold gets no step unless the readings have shown what it is for."""
         cluster = status.cluster
         planned = status.facts.planned if status.facts else None
+        is_journal_read = status.facts is not None and isinstance(status.facts.open_operations, Ok)
         has_failed_run = any(run.error for run in _changes_of(cluster, fleet.unread_runs))
         is_interrupted = has_failed_run or any(problem.cause is Cause.INTERRUPTED for problem in status.problems)
         problems = []
         for problem in allow_time_to_activate(status.problems, planned, now):
             if problem.cause is Cause.HELD and fleet.awaits_first_readings(cluster):
                 problems.append(replace(problem, remedy=_NOT_YET_KNOWN))
+            elif problem.cause is Cause.HELD and not is_journal_read:
+                problems.append(replace(problem, remedy=_NOT_KNOWN))
             elif is_interrupted and not changes:
                 problems.append(without_checklist(problem))
             else:

@@ -25,34 +25,54 @@ from hsmctl.sync.rules.advice.repair_checklist import (
     awaiting_release,
     finish_repair,
 )
-from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.advice.situation import Situation, repaired_hsm
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 _HSM_CHANGES = (ClusterAction.CREATE_HSM, ClusterAction.DELETE_HSM, ClusterAction.FINISH_REPAIR)
 _AFTER_CHANGE = Fix(says="The next step is due when the running change has ended.")
+_WAIT_FOR_CHANGE = RepairRow("Wait until the running change has ended", is_done=False)
 
 
 def with_running_plan(problem: Problem, changes: Sequence[RunningChange]) -> Problem:
-    """Return the problem with the steps of a running change of HSMs in the place of its repair's checklist.
+    """Return the problem with the steps of the plan that repairs it in the place of its checklist.
 
-    The repair is offered no other step meanwhile, and neither is a hold, which a whole repair releases by itself.
+    During any other change of HSMs the repair waits, except for blocking deletions.
     """
     repair = problem.remedy.repair
+    if repair is None:
+        return problem
     for run in changes:
-        is_its_repair = repair and repair.title and any(step.action in _HSM_CHANGES for step in run.plan.steps)
-        if repair and (is_its_repair or (problem.cause is Cause.HELD and _is_whole_repair(run))):
+        if _is_repair_of(problem, repair, run):
             steps = counted_steps(run.plan)
             current = current_step(steps, run.done)
             rows = tuple(RepairRow(capital(step.title), step.number < current.number) for step in steps)
-            due = NextStep(StepAction.WAIT, capital(current.title), "", due=True)
-            repair = replace(repair, rows=rows, current=current.number - 1, due=due, alternatives=())
-            repair = replace(repair, is_running=True, is_one_plan=False)
-            return replace(problem, remedy=Remedy(suggestion=_AFTER_CHANGE, steps=(due,), repair=repair))
-    return problem
+            return _with_running_rows(problem, replace(repair, rows=rows, current=current.number - 1))
+    if not (repair.title and any(step.action in _HSM_CHANGES for run in changes for step in run.plan.steps)):
+        return problem
+    if repair.due.action is StepAction.HOLD:
+        return without_checklist(problem)
+    return _with_running_rows(problem, replace(repair, rows=(_WAIT_FOR_CHANGE,), current=0))
+
+
+def _is_repair_of(problem: Problem, repair: Repair, run: RunningChange) -> bool:
+    """Return whether the change solves the problem. A whole repair releases its hold, but replaces only one HSM."""
+    if not _is_whole_repair(run):
+        return False
+    if problem.cause is Cause.HELD or repair.is_of_keys:
+        return True
+    deletion = repaired_hsm(run.plan)
+    return bool(repair.title) and (deletion is None or deletion.hsm in repair.faulty_ids)
+
+
+def _with_running_rows(problem: Problem, repair: Repair) -> Problem:
+    """Return the problem with this repair, whose current row is running, and with no step to take."""
+    due = NextStep(StepAction.WAIT, repair.rows[repair.current].title, "", due=True)
+    repair = replace(repair, due=due, alternatives=(), is_running=True, is_one_plan=False)
+    return replace(problem, remedy=Remedy(suggestion=_AFTER_CHANGE, steps=(due,), repair=repair))
 
 
 def without_checklist(problem: Problem) -> Problem:
-    """Return the problem with only the due step of its repair, because an interrupted plan has the steps to come."""
+    """Return the problem with only the due step of its repair, so that a plan's steps are the only list."""
     repair = problem.remedy.repair
     if repair and repair.title:
         return replace(problem, remedy=replace(problem.remedy, repair=replace(repair, is_one_plan=True)))

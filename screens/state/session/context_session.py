@@ -687,7 +687,7 @@ class ContextSession:
             async for batch in stream(partial(_until_stopped, events, run.stop_request)):
                 for event in batch:
                     run = with_event(run, event, clock.now())
-                    if isinstance(event, StepDone) and has_saved(plan.steps[event.number - 1], event.results):
+                    if isinstance(event, StepDone) and has_saved(run.plan.steps[event.number - 1], event.results):
                         self.connection.use_new_settings(plan.settings)  # the operation has a connection of its own
                 self._set_fleet(self.fleet._replace(runs=_with_run_at(self.fleet.runs, index, run)))
         except HsmctlError as error:
