@@ -66,6 +66,10 @@ def test_a_pod_has_requests_and_a_read_only_root(pods, name):
     assert {"name": "tmp", "mountPath": "/tmp"} in container["volumeMounts"]
 
 
+def test_the_exporter_is_not_the_process_that_must_reap_orphans(pods):
+    assert pods["exporter"]["spec"]["shareProcessNamespace"] is True
+
+
 def test_the_exporter_accepts_its_arguments_and_reads_every_cluster(pods):
     (container,) = pods["exporter"]["spec"]["containers"]
     assert container["args"][:2] == ["--context", "prod"]

@@ -50,6 +50,8 @@ metadata:
 spec:
   restartPolicy: {restart_policy}
   serviceAccountName: hsmctl
+  # The pod's own first process then reaps the orphans that an SSH ProxyCommand leaves.
+  shareProcessNamespace: true
   securityContext:
     runAsNonRoot: true
     runAsUser: 65534
