@@ -206,12 +206,28 @@ def test_an_alert_is_kept_while_its_unread_region_replaces_its_target(tmp_path):
     assert FAILED_HSM in names_of(replay(tmp_path, series, [(FIRING, 12)]).samples[FIRING, 12])
 
 
-def test_a_deployment_without_a_pod_counts_as_a_dead_exporter(tmp_path):
+def deployment(available_pods):
+    """What kube-state-metrics says about the exporter's Deployment in each minute."""
+    return {
+        'kube_deployment_spec_replicas{deployment="hsmctl-exporter"}': f"1+0x{len(available_pods) - 1}",
+        'kube_deployment_status_replicas_available{deployment="hsmctl-exporter"}': " ".join(map(str, available_pods)),
+    }
+
+
+def test_a_deployment_without_a_pod_counts_as_a_dead_exporter_until_it_is_scraped(tmp_path):
     series = target(
         [scrape(FAULTS["node-down"])] * 3 + [REMOVED] * 13, job="hsmctl-exporter", instance="hsmctl-exporter"
     )
-    series['kube_deployment_spec_replicas{deployment="hsmctl-exporter"}'] = "1+0x15"
+    series |= deployment([1] * 3 + [0] * 12 + [1])
     assert {FAILED_HSM, "HsmctlExporterDown"} <= names_of(replay(tmp_path, series, [(FIRING, 15)]).samples[FIRING, 15])
+
+
+def test_a_running_pod_is_no_dead_exporter_under_another_job(tmp_path):
+    series = exporter([scrape(check_keys)] * 12) | deployment([1] * 12)
+    verdict = panel_queries()["Is all well?", "A"]
+    results = replay(tmp_path, series, [(FIRING, 11), (verdict, 11)])
+    assert results.samples[FIRING, 11] == []
+    assert [sample.value for sample in results.samples[verdict, 11]] == [0]
 
 
 @pytest.mark.parametrize("has_probes", [False, True])
@@ -389,6 +405,21 @@ def test_the_problems_are_in_words(board, state, words):
     rows = [sample.labels["what"] for sample in board[state]["Problems", "A"]]
     assert any(row.startswith(words) for row in rows)
     assert ("No problems" in rows) == (state == "healthy")
+
+
+def test_a_cluster_whose_keys_are_not_checked_is_unknown_unless_it_is_critical(tmp_path):
+    checked = scrape(check_keys).replace(CLUSTER, "cluster-b")
+    critical = scrape(FAULTS["node-down"]).replace(CLUSTER, "cluster-c")
+    of_older_exporter = re.sub(r"(?m)^hsmctl_problem_info.*\n", "", critical)
+    series = exporter([scrape()] * 17) | exporter([checked] * 17, "mon2") | exporter([of_older_exporter] * 17, "mon3")
+    levels = panel_queries()["Clusters", "A"]
+    problems = panel_queries()["Problems", "A"]
+    results = replay(tmp_path, series, [(levels, 16), (problems, 16)])
+    level_by_cluster = {sample.labels["cluster"]: sample.value for sample in results.samples[levels, 16]}
+    assert level_by_cluster == {CLUSTER: 3, "cluster-b": 0, "cluster-c": 2}
+    assert [sample.labels["what"] for sample in results.samples[problems, 16]] == [
+        "No recent check has listed its keys; see the log"
+    ]
 
 
 @pytest.mark.parametrize(("state", "levels"), [("healthy", [0, 0, 0]), ("critical", [0, 2, 0]), ("dead", [3, 3, 3])])

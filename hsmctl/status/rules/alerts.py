@@ -193,7 +193,7 @@ _MONITORING_RULES = (
         "{{ range printf `" + SILENT_CLUSTER + "{job=%q,exporter=%q} == 1` $labels.job $labels.exporter | query }}"
         " {{ or .Labels.name .Labels.cluster }}{{ else }} none known{{ end }}."
         " Next, on that host: systemctl status hsmctl-metrics.service;"
-        " in Kubernetes: kubectl describe pods -l app.kubernetes.io/instance={{ $labels.job }}",
+        " in Kubernetes: kubectl describe pods -A -l app.kubernetes.io/instance={{ $labels.job }}",
         is_kept=False,
     ),
     # It does not begin while one of the alerts above gives the reason.

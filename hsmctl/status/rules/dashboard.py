@@ -20,6 +20,7 @@ from hsmctl.status.rules.recordings import (
     PROBLEM,
     SILENT_CLUSTER,
     STALE_SECONDS,
+    UNCHECKED,
 )
 
 _Json = dict[str, Any]
@@ -208,6 +209,7 @@ def _problem_table() -> _Json:
     """Return the table of problems. It is never empty, but says that there are none, or that nothing is known."""
     unseen = f'label_replace({_PROBLEMS} unless hsmctl_problem_info, "what", "Not seen now: $1", "what", "(.*)")'
     down = f'label_replace({_EXPORTERS_UP} == 0, "what", "The exporter $1 does not answer", "exporter", "(.*)")'
+    unchecked = f"ALERTS{{{_CLUSTERS},{UNCHECKED}}}"
     rows = (
         f"hsmctl_problem_info{{{_CLUSTERS}}}",
         unseen,
@@ -216,6 +218,7 @@ def _problem_table() -> _Json:
             f"{_PLACES_READ} == 0", level="unknown", what="AWS cannot be read, or lacks the cluster; see the log"
         ),
         _with_labels(down, level="unknown"),
+        _with_labels(unchecked, level="unknown", what="No recent check has listed its keys; see the log"),
     )
     no_problems = _with_labels(f"({_VERDICT}) == 0", level="ok", what="No problems")
     no_metrics = _with_labels("vector(0)", level="unknown", what="No metrics of a cluster, or no recording rules")

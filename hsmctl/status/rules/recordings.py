@@ -27,21 +27,26 @@ KEPT_ALERT = "hsmctl:alert:unseen_time_seconds"
 SILENT_CLUSTER = "hsmctl:cluster:silent"
 """For each monitored cluster, 1 if there are no current metrics of it, and else 0."""
 CLUSTER_LEVEL = "hsmctl:cluster:level"
-"""`hsmctl_cluster_level`, but a cluster stays critical while it is unseen, and any other silent cluster is unknown."""
+"""`hsmctl_cluster_level`, but a cluster stays critical while it is unseen. Any other is unknown if it is silent, or if
+its keys are not checked."""
 HSM_LEVEL = "hsmctl:hsm:level"
 """`hsmctl_hsm_level`, but the HSMs of a silent cluster are unknown."""
 
 STALE_SECONDS = 900
-PODLESS_EXPORTER = (
-    'label_replace(max by (deployment) (kube_deployment_spec_replicas{deployment=~"hsmctl-exporter.*"}) > 0,'
-    ' "job", "$1", "deployment", "(.+)") * 0 unless on (job) up'
-)
-"""0 for the job of each Deployment of `metrics deployment` that should have a pod, and has none. Without a pod there is
-no target, as if it had been removed on purpose; only kube-state-metrics can tell the difference."""
 _LONGEST_SECONDS = 24 * 3600
 _GRACE_SECONDS = 240
 """How long a target may be absent, as while its pod is recreated. With one more evaluation, that is five minutes."""
 _GRACE = f"[{_GRACE_SECONDS}s]"
+PODLESS_EXPORTER = (
+    'label_replace(max by (deployment) (kube_deployment_spec_replicas{deployment=~"hsmctl-exporter.*"} > 0'
+    f" and min_over_time(kube_deployment_status_replicas_available{_GRACE}) == 0),"
+    ' "job", "$1", "deployment", "(.+)") * 0 unless on (job) up'
+)
+"""0 for the job of each Deployment of `metrics deployment` that should have a pod, and has none. Without a pod there is
+no target, as if it had been removed on purpose; only kube-state-metrics can tell the difference. A new pod has the
+grace time to become a target."""
+UNCHECKED = 'alertname="HsmctlSyncCheckStopped",alertstate="firing"'
+"""The matchers that select from `ALERTS` the clusters whose keys are not checked."""
 _PLACE = "(job, instance, context, region)"
 _CLUSTER = "(job, instance, cluster)"
 _SUBJECT = "(job, instance, context, region, cluster, topic, about)"
@@ -96,6 +101,7 @@ _CLUSTER_LEVEL = f"""\
 {SILENT_CLUSTER} * 0 + 2 and on {_CLUSTER}
   ({PROBLEM}{{level="critical"}} or ALERTS{{severity="critical"}} and ignoring (alertstate) {KEPT_ALERT})
 or ({SILENT_CLUSTER} == 1) * 3
+or (hsmctl_cluster_level < 2) * 0 + 3 and on {_CLUSTER} ALERTS{{{UNCHECKED}}}
 or hsmctl_cluster_level"""
 
 _HSM_LEVEL = f"""\
