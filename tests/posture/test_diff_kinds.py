@@ -13,6 +13,7 @@ from support.net.network_world import SnapshotNetwork, cluster_of
 from support.status.timeline_world import ALICE, event, logged
 from support.world import CLUSTER, HSMS, World, lab_context
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Denied, NotFound
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.rules.aws_query import NetworkKind
@@ -179,6 +180,36 @@ def test_a_blocking_acl_is_a_change(network, end):
 def test_another_acl_on_a_subnet_is_a_change(network):
     network.acl_of(network.hsm)["NetworkAclId"] = "acl-other"
     assert set(network.changes()) == {"changed subnet"}
+
+
+def let_aws_replace(network, old_state, new_state):
+    old, *others = network.world.plane.held[CLUSTER].hsms
+    successor = replace(old, hsm_id="hsm-successor", state=new_state)
+    network.change_cluster(hsms=(successor, replace(old, state=old_state), *others))
+    return old.hsm_id
+
+
+def test_a_replacement_by_aws_is_named_but_is_no_change(network):
+    old_id = let_aws_replace(network, HsmState.DELETE_IN_PROGRESS, HsmState.ACTIVE)
+    assert network.changes() == []
+    assert network.diff()["left_out"] == [f"Left out that AWS has replaced {old_id} with hsm-successor"]
+
+
+def test_a_successor_that_is_being_created_is_no_change(network):
+    let_aws_replace(network, HsmState.ACTIVE, HsmState.CREATE_IN_PROGRESS)
+    assert network.changes() == []
+    assert network.diff()["left_out"] == []
+
+
+def test_a_successor_is_compared_with_the_hsm_that_it_replaces(network):
+    let_aws_replace(network, HsmState.DELETED, HsmState.DEGRADED)
+    assert [change["says"] for change in network.diff()["changes"]] == ["state: active → degraded"]
+
+
+def test_an_hsm_that_leaves_without_a_successor_is_a_change(network):
+    old, *others = network.world.plane.held[CLUSTER].hsms
+    network.change_cluster(hsms=(replace(old, state=HsmState.DELETE_IN_PROGRESS), *others))
+    assert "changed HSM" in network.changes()
 
 
 def test_unread_acls_are_not_called_compared(network):

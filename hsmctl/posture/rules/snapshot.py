@@ -17,10 +17,11 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import NotFound
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.net.rules.acl import Acl, PortRange
 from hsmctl.net.rules.security_group import Permission
 from hsmctl.posture.rules.facts import AccountFacts, BackupSharing, ClusterFacts, NetworkAccess
@@ -174,8 +175,15 @@ def _cluster_objects(cluster: Cluster) -> _RawObjects:
         **{f"tag {name}": value for name, value in cluster.tags.items() if name != "Name"},
     }
     yield ObjectKind.CLUSTER, cluster.cluster_id, values
-    for hsm in cluster.hsms:
+    for hsm in _one_hsm_per_interface(cluster):
         yield ObjectKind.HSM, hsm.hsm_id, {"state": hsm.state, "zone": hsm.zone, "type": hsm.hsm_type}
+
+
+def _one_hsm_per_interface(cluster: Cluster) -> list[Hsm]:
+    """Leave out the HSM that AWS lists beside the serving one during a replacement."""
+    hsms = existing_hsms(cluster)
+    interface_ids = {hsm.eni_id for hsm in hsms if hsm.eni_id}
+    return [hsm for hsm in cluster.hsms if hsm in hsms or hsm.eni_id not in interface_ids]
 
 
 def _policy_objects(report: CoverageReport) -> _RawObjects:
@@ -215,7 +223,7 @@ def _network_objects(cluster: Cluster, network: NetworkAccess) -> _RawObjects:
 
 def _interface_objects(cluster: Cluster, network: NetworkAccess) -> _RawObjects:
     """Yield the interfaces of HSMs and clients whose security groups were all read."""
-    hsm_ids = {hsm.eni_id: hsm.hsm_id for hsm in cluster.hsms}
+    hsm_ids = {hsm.eni_id: hsm.hsm_id for hsm in _one_hsm_per_interface(cluster)}
     for interface in (network.snapshot.interfaces or {}).values():
         if interface.group_ids and network.snapshot.groups.keys() >= set(interface.group_ids):
             values = {"security groups": " ".join(sorted(interface.group_ids)), "HSM": hsm_ids.get(interface.id)}

@@ -6,7 +6,7 @@ An object is identified by its kind, its name and its scope, which is the id of 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
@@ -90,6 +90,8 @@ def compared_topics(old: PostureSnapshot, new: PostureSnapshot) -> tuple[str, ..
 
 def describe_left_out(old: PostureSnapshot, new: PostureSnapshot) -> Iterator[str]:
     """Yield a sentence for each part that only one snapshot covers, although no read has failed."""
+    if replacements := [f"{old_id} with {new_id}" for old_id, new_id in _successors(old, new).items()]:
+        yield f"Left out that AWS has replaced {list_names(replacements)}"
     if clusters := sorted(cluster_id for cluster_id in new.cluster_ids if not old.covers(cluster_id)):
         yield f"Left out {list_names(clusters)}, which the old snapshot does not cover"
     shared_clusters = old.cluster_ids & new.cluster_ids
@@ -222,6 +224,8 @@ def _index_objects(snapshot: PostureSnapshot) -> _ObjectIndex:
 def _objects_to_compare(old: PostureSnapshot, new: PostureSnapshot) -> tuple[_ObjectIndex, _ObjectIndex]:
     """Return the objects of both snapshots, so that none looks added or removed because one does not record it."""
     deleted_clusters = old.cluster_ids - new.cluster_ids
+    successors = _successors(old, new)
+    old = replace(old, objects=tuple(_with_successor(item, successors) for item in old.objects))
     before = {
         key: item
         for key, item in _index_objects(old).items()
@@ -236,6 +240,30 @@ def _objects_to_compare(old: PostureSnapshot, new: PostureSnapshot) -> tuple[_Ob
     if min(old.version, new.version) == 1:
         return _without_parameter_store(before), _without_parameter_store(after)
     return before, after
+
+
+def _successors(old: PostureSnapshot, new: PostureSnapshot) -> dict[str, str]:
+    """Return the id of each HSM whose interface another has now, with that one's. Only AWS can bring that about."""
+    new_ids = _hsms_by_interface(new)
+    return {
+        hsm_id: new_ids[interface_id]
+        for interface_id, hsm_id in _hsms_by_interface(old).items()
+        if new_ids.get(interface_id, hsm_id) != hsm_id
+    }
+
+
+def _hsms_by_interface(snapshot: PostureSnapshot) -> dict[str, str]:
+    interfaces = (item for item in snapshot.objects if item.kind == ObjectKind.INTERFACE)
+    return {item.name: item.values["HSM"] for item in interfaces if item.values.get("HSM")}
+
+
+def _with_successor(item: SnapshotObject, successors: Mapping[str, str]) -> SnapshotObject:
+    """Give an HSM or its interface the successor's id, so that only their other values can differ."""
+    if item.kind == ObjectKind.HSM:
+        return replace(item, name=successors.get(item.name, item.name))
+    if successor_id := successors.get(item.values.get("HSM", "")):
+        return replace(item, values={**item.values, "HSM": successor_id})
+    return item
 
 
 def _without_parameter_store(objects: _ObjectIndex) -> _ObjectIndex:
