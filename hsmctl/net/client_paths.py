@@ -20,7 +20,7 @@ from hsmctl.net.rules.endpoint import Client, parse_client_source
 from hsmctl.net.rules.finding import NetVerdict, PairResult
 from hsmctl.net.rules.last_path import ClientPath, PathToHsm
 from hsmctl.net.rules.locate import planned_hsm
-from hsmctl.net.rules.past_probe import PastProbe, past_probes
+from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
 from hsmctl.net.subnet_paths import NOT_ON_THE_WAY
 from hsmctl.state.recall import recall_if_readable
 
@@ -51,6 +51,8 @@ class ClientPathReader(Service):
         pairs, unknown_path = self._explain(replace(cluster, hsms=targets), tuple(clients.values()))
         memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
         failed_probes = [probe for probe in past_probes(memory.observations) if probe.verdict is NetVerdict.BLOCKED]
+        roster = self.connection.rosters.of(cluster).with_notes(memory.observations)
+        successors = inherited_failures(failed_probes, roster, cluster)
         paths = []
         for entry in entries:
             client = clients.get(entry.name)
@@ -64,8 +66,9 @@ class ClientPathReader(Service):
                     if why := _why_blocked(_pairs_of(pairs, client, subnet_id)):
                         blocked_zones[zone] = why
             for probe in failed_probes:
-                if probe.client == entry.name and probe.hsm_id in paths_by_hsm:
-                    paths_by_hsm[probe.hsm_id] = _path_from_failed_probe(probe)
+                hsm_id = successors[probe].hsm_id if probe in successors else probe.hsm_id
+                if probe.client == entry.name and hsm_id in paths_by_hsm:
+                    paths_by_hsm[hsm_id] = _path_from_failed_probe(probe)
             # Why the client's network was not read completely; empty if it was.
             unchecked = unknown_path.why if client else _NO_SOURCE.why
             paths.append(

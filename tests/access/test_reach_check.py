@@ -105,6 +105,24 @@ def test_a_failed_connection_test_counts_for_a_client_without_a_source(world):
     assert "app1 would reach no HSM" in planned(world, line).out
 
 
+def test_a_failed_connection_test_counts_for_the_successor_of_its_hsm(world, tmp_path):
+    def plan_removal():
+        words = f"hsm remove {REACHED} {SMALL} --dry-run".split()
+        return hsmctl(world, *words, context=world.context, folder=tmp_path)
+
+    world.source = ""
+    probe = PastProbe(
+        client="app1", hsm_id=BLOCKED, address="10.0.3.10", at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
+    )
+    keep(world, probe.to_observation())
+    plan_removal()
+    world.clock.sleep(2 * 3600)
+    cluster = world.plane.held[CLUSTER]
+    reached, blocked = cluster.hsms
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(reached, replace(blocked, hsm_id="hsm-successor")))
+    assert "app1 would reach no HSM" in plan_removal().out
+
+
 @pytest.mark.parametrize("line", ["hsm add", "cluster scale --to 1"])
 def test_a_zone_that_a_client_cannot_reach_is_not_chosen(world, line):
     cluster = world.plane.held[CLUSTER]

@@ -1,17 +1,22 @@
 """What `status` and `timeline` say of HSMs that AWS has replaced, and of time that has passed unwatched."""
 
 from dataclasses import replace
+from datetime import timedelta
 from itertools import count
 
 import pytest
-from support.model.timeline import DAY, MINUTE
+from support.model.timeline import DAY, HOUR, MINUTE
 from support.routine.jobs import MAY_BE_PARKED, PARK, UNPARK, perform
 from support.routine.world import LAPTOP, RoutineWorld
 from support.world import CLUSTER, HSMS
 
 from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import ExitCode
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.past_probe import PastProbe
+from hsmctl.state.remember import store
 from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.roster import Roster
 
 pytestmark = pytest.mark.extended
 
@@ -82,6 +87,50 @@ def test_the_timeline_shows_the_replacement(world):
     successor = replace_first(world)
     world.clock.sleep(8 * MINUTE)
     assert f"AWS replaced {HSMS[0]} with {successor}" in world.type("timeline orders -o json").out
+
+
+def probe_and_replace(world, verdict, pause):
+    """Store a test of the path to the first HSM, and let AWS begin to replace that after a pause."""
+    world.type("hsm list")
+    address = world.orders.hsms[0].address
+    probe = PastProbe(
+        client="app1", hsm_id=HSMS[0], address=address, at=world.clock.now(), verdict=verdict, answer="x", why="lost"
+    )
+    store(world.hsmctl().history, CLUSTER, [probe.to_observation()])
+    world.clock.sleep(pause)
+    return replace_first(world)
+
+
+@pytest.mark.parametrize("ending", ["client check", "sync dismiss app1 --reason known"])
+def test_a_maintenance_does_not_end_the_problem_of_a_failed_connection_test(world, ending):
+    successor = probe_and_replace(world, NetVerdict.BLOCKED, 2 * HOUR)
+    world.clock.sleep(20 * MINUTE)
+    ran = world.type("status")
+    assert ran.code == ExitCode.PARTIAL
+    assert f"connection test from app1 to {successor} failed" in ran.out
+    world.type(ending)
+    assert world.type("status").code == 0
+
+
+@pytest.mark.parametrize(("verdict", "pause"), [(NetVerdict.BLOCKED, 10 * MINUTE), (NetVerdict.REACHABLE, 2 * HOUR)])
+def test_a_successor_inherits_neither_a_passed_test_nor_one_that_met_the_old_hsms_failure(world, verdict, pause):
+    probe_and_replace(world, verdict, pause)
+    world.clock.sleep(20 * MINUTE)
+    assert world.type("status").code == 0
+
+
+def test_a_successor_that_is_being_created_has_not_failed_a_connection_test(world):
+    successor = probe_and_replace(world, NetVerdict.BLOCKED, 2 * HOUR)
+    assert f"to {successor}" not in world.type("status -o json").out
+
+
+def test_the_teams_roster_forgets_an_hsm_long_after_it_has_left(world):
+    roster = Roster().after(world.orders, world.clock.now())
+    successor = replace_first(world)
+    world.clock.sleep(8 * MINUTE)
+    later = world.clock.now() + timedelta(days=100)
+    note = Roster().after(world.orders, later).merged(roster).note(later)
+    assert {seen.hsm_id for seen in Roster().with_notes([note]).hsms} == {successor, *HSMS[1:]}
 
 
 def test_a_damaged_roster_is_done_without(world):

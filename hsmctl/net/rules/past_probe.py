@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
+from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.errors import Denied, TimedOut, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
@@ -20,6 +21,7 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
 from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, Whose, sentence_finding
 from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
 
 _OWN_FAILURES = (ConnectionLost, Denied, TimedOut, UsageError)
 """The errors that kept this machine from making a probe, and say nothing about the host's paths."""
@@ -91,6 +93,22 @@ def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
     return [
         probe for probe in probes.values() if probe.verdict is NetVerdict.REACHABLE or probe.subject in open_subjects
     ]
+
+
+def inherited_failures(probes: Iterable[PastProbe], roster: Roster, cluster: Cluster) -> dict[PastProbe, Hsm]:
+    """Return the failed probes of HSMs that AWS has replaced, each with the ACTIVE successor, which has the same path.
+
+    A probe shortly before the replacement is left out, because it has probably met the old HSM's own failure.
+    """
+    replaced_at = {old.hsm_id: new.first_seen for old, new in roster.replacements()}
+    failures = {}
+    for probe in probes:
+        is_long_before = replaced_at.get(probe.hsm_id, probe.at) - probe.at > LONGEST_REPLACEMENT
+        if is_long_before and probe.verdict is not NetVerdict.REACHABLE:
+            successor = roster.successor_of(probe.hsm_id, cluster)
+            if successor and successor in cluster.active_hsms:
+                failures[probe] = successor
+    return failures
 
 
 def probes_to_store(

@@ -64,8 +64,10 @@ class Roster:
                 SeenHsm(hsm_id=hsm.hsm_id, eni_id=hsm.eni_id, first_seen=now, last_seen=now, joined_after=joined_after)
             )
         empty_at = None if cluster.member_count else now
-        roster = self.merged(Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at))
-        return replace(roster, hsms=tuple(seen for seen in roster.hsms if now - seen.last_seen <= RETENTION))
+        return self.merged(Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at))._without_old(now)
+
+    def _without_old(self, now: datetime) -> Roster:
+        return replace(self, hsms=tuple(seen for seen in self.hsms if now - seen.last_seen <= RETENTION))
 
     def merged(self, other: Roster) -> Roster:
         """Return what both rosters know."""
@@ -96,7 +98,7 @@ class Roster:
 
     def note(self, now: datetime) -> Observation:
         """Return the observation that stores the roster, and replaces an earlier one."""
-        return Observation(at=now, scope=Scope(), details={_NOTE: json_value(self)})
+        return Observation(at=now, scope=Scope(), details={_NOTE: json_value(self._without_old(now))})
 
     def find(self, hsm_id: str) -> SeenHsm | None:
         """Return what was seen of an HSM."""

@@ -25,7 +25,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
-from hsmctl.net.rules.past_probe import PastProbe, past_probes
+from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -155,11 +155,13 @@ def failed_probes(facts: Facts) -> list[PastProbe]:
 
 
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:
-    """Yield the last probes of the addresses that the active HSMs have now."""
+    """Yield the last probes of the active HSMs' addresses. A path that failed before a replacement is unknown."""
     addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
-    for probe in past_probes(facts.observations):
-        if probe.address in addresses.get(probe.hsm_id, ()) and not facts.is_host_gone(probe.client, probe.at):
-            yield probe
+    probes = [probe for probe in past_probes(facts.observations) if not facts.is_host_gone(probe.client, probe.at)]
+    yield from (probe for probe in probes if probe.address in addresses.get(probe.hsm_id, ()))
+    for probe, successor in inherited_failures(probes, facts.situation.roster, facts.cluster).items():
+        why = f"{probe.why} (tested before AWS replaced {probe.hsm_id})"
+        yield replace(probe, hsm_id=successor.hsm_id, verdict=NetVerdict.UNKNOWN, why=why)
 
 
 def _is_explained(probe: PastProbe, facts: Facts) -> bool:
