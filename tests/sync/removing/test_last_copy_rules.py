@@ -192,6 +192,24 @@ def test_a_deletion_explains_a_drop_whose_period_began_up_to_three_minutes_befor
     assert hsm.extra_keys == extra_keys
 
 
+AFTER_A_BATCH = [100] * 10 + [150, 151, 152, 153] * 5
+
+
+@pytest.mark.parametrize(
+    ("evidence", "facts", "risks"),
+    [
+        pytest.param(ONE_HSM_DOWN, {"failed_ids": [A]}, 1, id="it is silent, and still counted"),
+        pytest.param(ONE_HSM_DOWN, {"failed_ids": [A], "now": NOW + timedelta(hours=1)}, 0, id="its counts have ended"),
+        pytest.param(replace(WHOLE_CLUSTER, keys=None), {}, 1, id="its keys were not listed now"),
+        pytest.param(WHOLE_CLUSTER, {}, 0, id="a listing of every key overrules counts"),
+    ],
+)
+def test_a_lead_that_a_new_hsm_cannot_show_keeps_the_hsm(evidence, facts, risks):
+    ahead = [count + 2 for count in AFTER_A_BATCH]
+    keys = {A: minutely(*ahead), B: minutely(*AFTER_A_BATCH), C: minutely(*AFTER_A_BATCH[-2:])}
+    assert len(copies_at_risk(A, evidence, RemovalCounts(keys=keys), **facts)) == risks
+
+
 def why_incomplete_without(user, reason, *, accepted=False):
     unlisted = UnlistedUser(user=user, reason=reason, why="no answer", accepted=accepted)
     return why_incomplete(judge(replace(WHOLE_CLUSTER, users=(ANN, BOB), unlisted=(unlisted,))))

@@ -48,6 +48,19 @@ def test_a_lead_over_only_one_hsm_is_a_doubt():
 
 
 @pytest.mark.parametrize(
+    ("older_lag", "new_counts", "is_ahead"),
+    [
+        pytest.param(5, [39, 36], True, id="the new HSM is behind too, by less in one minute"),
+        pytest.param(5, [42, 43], False, id="the new HSM is level"),
+        pytest.param(0, [39, 36], False, id="only the new HSM is behind"),
+    ],
+)
+def test_a_doubtful_lead_over_a_new_hsm_does_not_outweigh_a_certain_one(older_lag, new_counts, is_ahead):
+    busy = [40, 41, 42, 43] * 10
+    assert compare([], busy, [count - older_lag for count in busy], new_counts).is_ahead is is_ahead
+
+
+@pytest.mark.parametrize(
     "other",
     [
         pytest.param(replace(READ, finding=replace(MISSING, problem_id="of bob")), id="listed by two users"),

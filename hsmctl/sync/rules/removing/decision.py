@@ -149,13 +149,16 @@ class LeavingHsm:
         """Yield what it may hold that nobody has listed on it."""
         hsm_id = self.hsm_id
         owners = self.decision.unlisted_owners
+        of_owners = f" of {owner_names(owners)}" if owners else ""
         if self.extra_keys:
-            of_owners = f" of {owner_names(owners)}" if owners else ""
             says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
+        elif self._is_ahead:
+            says = f"{hsm_id} counts more keys{of_owners} than each HSM that can be compared with it"
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         yield from self._hidden_copies()
-        if owners is not None and self._sign_of_own_keys:
-            says = f"{hsm_id} {self._sign_of_own_keys}, and hsmctl cannot list the keys of {owner_names(owners)}"
+        if owners is not None and self.has_missed_key:
+            says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         if self.extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
@@ -296,13 +299,10 @@ class LeavingHsm:
         return "The cluster has no READY backup."
 
     @property
-    def _sign_of_own_keys(self) -> str:
-        """Say how it is out of step with the others, unless by a plain surplus; empty if it is not."""
-        if self.has_missed_key:
-            return "has already missed a key"
-        if self.unlisted.is_ahead and not (self.extra_keys or self.is_silent):
-            return "counts more keys than each HSM that can be compared with it"
-        return ""
+    def _is_ahead(self) -> bool:
+        """Whether it may have a surplus that one HSM cannot show. A silent HSM's counts must be able to clear that."""
+        has_final_counts = self.is_silent and not self.is_counted
+        return self.unlisted.is_ahead and not (self._are_all_keys_listed or has_final_counts)
 
     @property
     def _are_all_keys_listed(self) -> bool:

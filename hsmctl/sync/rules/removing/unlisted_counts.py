@@ -81,9 +81,10 @@ def compare_unlisted(
     may_lead = not is_plan and any(lead.is_doubtful for lead in leads)
     may_lag = not is_plan and any(lag.is_doubtful for lag in lags)
     smallest = min(lead.smallest for lead in leads)
+    is_level_with_one = any(not (lead.size or lead.is_doubtful) and lead.smallest <= shown_lead for lead in leads)
     return UnlistedCounts(
         surplus=min(lead.size for lead in leads),
-        is_ahead=all(lead.size or 0 < shown_lead < lead.smallest for lead in leads),
+        is_ahead=shown_lead > 0 and not is_level_with_one,
         doubt=f"another HSM counts fewer keys than {leaving_id}" if shown_lead or may_lead else "",
         smallest=smallest,
         is_behind=any(lag.size for lag in lags) or may_lag,
