@@ -184,6 +184,14 @@ def test_a_dead_only_hsm_stays_if_its_replacement_counts_fewer_keys():
         assert "would destroy 1 key" in delete(scene, "hsm replace", f"{UNEQUAL} {SMALL}").err
 
 
+@pytest.mark.parametrize(
+    ("events", "limit"), [((), "that no check saw"), ((others_are_deleted, waits(DAY)), "after the last backup")]
+)
+def test_a_repair_says_which_keys_are_lost_with_a_dead_hsm(events, limit):
+    with playing("plain", *events, is_dead) as scene:
+        assert limit in delete(scene, "hsm replace --repair", "--dry-run").out
+
+
 def test_a_surplus_counts_although_cloudwatch_answers_only_the_check():
     with playing(*AT_RISK["it has an unlisted key and works"]) as scene:
         cloudwatch = scene.machine.hsmctl().use(AwsMetrics)

@@ -168,7 +168,10 @@ class RepairGuard:
 
     def _limits(self, terms: RepairTerms, usual_limit: str) -> Iterator[str]:
         if terms.fault is HsmFault.FAILED:
-            yield f"A key that only {self._hsm_id} got before it failed, and that no check saw, is lost with it."
+            if self.leaving.decision.staying_ids.isdisjoint(terms.original):
+                yield f"A key that {self._hsm_id} got after the last backup is lost with it."
+            else:
+                yield f"A key that only {self._hsm_id} got before it failed, and that no check saw, is lost with it."
             yield self.risks.backup
             if self.leaving.totals.smallest > 1 and not terms.hidden_keys:
                 yield f"The changing counts can hide about {pluralize(self.leaving.totals.smallest - 1, 'such key')}."
