@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +23,9 @@ from hsmctl.base.secret import Secret
 from hsmctl.base.settings import Context
 from hsmctl.cluster.io.ca_signing import create_ca
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
+from hsmctl.cluster.rules.initialization import CaChoice, CaKind
 from hsmctl.connection import Connection
+from hsmctl.initialization.io.ca_choice import NamedAuthorities
 
 
 class CaWorld(TokenWorld):
@@ -193,6 +196,18 @@ def test_a_ca_in_one_file_signs_and_its_key_is_not_stored(world: CaWorld) -> Non
     files = ("--ca-key", "both.pem", "--ca-cert", "both.pem", "--ca-passphrase-file", "passphrase")
     world.works("cluster", "init", "sign", CLUSTER, *files)
     assert "PRIVATE KEY" not in world.ceremonies.documents[CLUSTER, "anchor.pem"]
+
+
+def test_a_passphrase_from_a_pipe_serves_the_check_and_the_signature(world: CaWorld) -> None:
+    Path("both.pem").write_bytes(b"".join(create_ca("both", Secret("a passphrase"), world.clock.now(), rsa_key=False)))
+    reading_end, writing_end = os.pipe()
+    os.write(writing_end, b"a passphrase")
+    os.close(writing_end)
+    choice = CaChoice(ca=CaKind.FILE, key="both.pem", certificate="both.pem", passphrase_file=f"/dev/fd/{reading_end}")
+    authorities = world.hsmctl().use(NamedAuthorities)
+    with os.fdopen(reading_end):
+        authorities.check_usable(choice)
+        assert "BEGIN CERTIFICATE" in authorities.open(choice).sign(SHOWN.csr)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -200,7 +201,12 @@ class NamedAuthorities(Service):
         )
 
     def _passphrase(self, choice: CaChoice) -> Secret:
-        return make_passphrase_reader(lambda prompt: self.connection.logins.secret_for_change(prompt, None))(choice)
+        logins = self.connection.logins
+        file = Source(SourceKind.FILE, (choice.passphrase_file,))
+        if choice.passphrase_file and file.is_read_once:  # several steps need it, so it is kept like a typed one
+            read = make_passphrase_reader(lambda prompt: logins.secret(file, prompt, None))
+            return read(replace(choice, passphrase_file=""))
+        return make_passphrase_reader(lambda prompt: logins.secret_for_change(prompt, None))(choice)
 
     def _check_software_ca_allowed(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.accepted:
