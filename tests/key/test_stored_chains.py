@@ -164,6 +164,60 @@ def test_a_renewal_by_another_ca_offers_the_old_issuer(site):
     )
 
 
+def renew_alone(site, ca, options):
+    """Store a new certificate of `first` without its issuers, and rename the old one."""
+    site.key("rename 'pkcs11:object=first;type=cert' old")
+    chain = ca.issue("first", site.key("export first").out, 800)
+    Path("new.pem").write_bytes(as_pem(chain))
+    Path("leaf.pem").write_bytes(as_pem(chain[:1]))
+    site.key(f"cert import leaf.pem {options}")
+
+
+def test_a_renewal_without_the_id_of_its_key_is_announced(site, ca):
+    renew_alone(site, ca, "--label new")
+    said = warnings(site, "delete old")
+    assert "the private key first keeps the certificate new, which lacks its id" in said
+    paste(site, said)
+    assert not warnings(site, "delete old")
+
+
+def test_a_certificate_that_never_had_the_id_of_its_key_is_not_missed(site, ca):
+    renew_alone(site, ca, "--label new")
+    site.key("set old id=7f")
+    assert not warnings(site, "delete old")
+
+
+def test_a_key_without_an_id_needs_none_on_its_certificate(site):
+    site.plant_as("cloudhsm-cli", "ec", "web")
+    site.key("selfsign web --subject CN=web --days 800 --out new.pem")
+    site.key("cert import new.pem --label new")
+    site.key("set new id=7f")
+    assert not warnings(site, "delete 'pkcs11:object=web;type=cert'")
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_renewal_without_its_new_issuer_is_announced(site):
+    renew_alone(site, OutsideCa("Other"), "--key first")
+    assert "the private key first keeps the certificate first, whose issuer is not stored" in warnings(
+        site, "delete old"
+    )
+    site.key("cert import new.pem --key first --chain")
+    assert not warnings(site, "delete old")
+
+
+def test_an_issuer_that_was_never_stored_is_not_missed(site):
+    site.plant_as("cloudhsm-cli", "ec", "first")
+    renew_alone(site, OutsideCa("Other"), "--key first")
+    assert not warnings(site, "delete old")
+
+
+@pytest.mark.usefixtures("ca")
+def test_a_self_signed_renewal_needs_no_issuer(site):
+    site.key("selfsign first --subject CN=first --days 800 --out new.pem")
+    site.key("cert import new.pem --key first --label new")
+    assert not warnings(site, "delete 'pkcs11:object=first;type=cert'")
+
+
 def test_deleting_the_newer_certificate_is_announced(site, ca):
     certify(site, ca, "first", "--label new", days=800)
     assert "first loses its newest certificate" in warnings(site, "delete new")

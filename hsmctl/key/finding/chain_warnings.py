@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import reduce
 from itertools import count
 
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -30,9 +31,13 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
     chosen = set(selected)
     awaiting_renewal: set[Key] = set()
     for whole in private_keys(objects):
-        if whole.key not in chosen and (warning := _lost_certificate_warning(whole, deleted, chains)):
+        if whole.key in chosen or deleted.isdisjoint(whole.certificates):
+            continue
+        if warning := _lost_certificate_warning(whole, deleted, chains):
             awaiting_renewal.update(whole.certificates)
             yield warning
+        else:
+            yield from _unfinished_renewal_warnings(whole, deleted, chains, objects)
     holders = _holders(objects)
     losses: dict[tuple[Key, ...], list[Key]] = {}
     for certificate in _in_use(chains.issued_by(deleted), retired, holders):
@@ -98,8 +103,6 @@ def copy_warnings(
 def _lost_certificate_warning(whole: WholeKey, deleted: set[Key], chains: StoredChains) -> str:
     """Say that a key loses its alias, its last certificate or its newest one; empty after a renewal."""
     lost = deleted.intersection(whole.certificates)
-    if not lost:
-        return ""
     remaining = [certificate for certificate in whole.certificates if certificate not in deleted]
     key = f"the private key {whole.name}"
     if whole.aliases and deleted.issuperset(whole.aliases):
@@ -110,6 +113,23 @@ def _lost_certificate_warning(whole: WholeKey, deleted: set[Key], chains: Stored
     if any(all(chains.is_older(other, certificate) for other in remaining) for certificate in lost):
         return f"{key} loses its newest certificate, and keeps only {_all_names(other.title for other in remaining)}"
     return ""
+
+
+def _unfinished_renewal_warnings(
+    whole: WholeKey, deleted: set[Key], chains: StoredChains, objects: Sequence[Key]
+) -> Iterator[str]:
+    """Say what Java had with the deleted certificates of a key, and lacks with the newest one that stays."""
+    lost = deleted.intersection(whole.certificates)
+    remaining = [certificate for certificate in whole.certificates if certificate not in deleted]
+    newest = reduce(lambda first, second: second if chains.is_older(first, second) else first, remaining)
+    keeps = f"the private key {whole.name} keeps the certificate {newest.title}"
+    key_id = whole.key.identity.key_id
+    with_id = {certificate for certificate in whole.certificates if certificate.identity.key_id == key_id}
+    if key_id and with_id and with_id <= lost:
+        set_id = Command("key set", exact_uris(objects)(newest), f"id={key_id.hex()}", cluster=SAME_CLUSTER)
+        yield f"{keeps}, which lacks its id; for Java to find it, run: " + set_id
+    if chains.issuers(lost) and chains.lacks_issuer(newest):
+        yield f"{keeps}, whose issuer is not stored; for Java and jarsigner, import it again with --chain"
 
 
 def _holders(objects: Sequence[Key]) -> dict[Key, list[WholeKey]]:

@@ -62,6 +62,11 @@ class StoredChains:
             if issuer in deleted and not any(self._replaces(other, issuer, now) for other in remaining)
         ]
 
+    def lacks_issuer(self, certificate: Key) -> bool:
+        """Return whether another CA has signed a certificate, and no certificate of that CA is stored."""
+        parsed = self._parsed.get(certificate)
+        return parsed is not None and not (self._signers_of(certificate) or is_issued_by(parsed, parsed))
+
     def is_older(self, certificate: Key, other: Key) -> bool:
         """Return whether a certificate both begins and ends before the other, or cannot be parsed."""
         first = self._parsed.get(certificate)
