@@ -6,6 +6,7 @@ rows are public so that other tables of problems look the same.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from itertools import pairwise
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 _ROOMY = 96
 """A terminal width; the column with the start time appears from 20 columns more than this."""
 _SHORTEST_TITLE = 16
+_BRACKETS = re.compile(r"\([^()]*\)")
 _CAUSE_LINES = 3
 """The number of lines that an explanation may always take, even if other rows then scroll out of sight."""
 
@@ -103,8 +105,11 @@ def whole_clauses(text: str, width: int, most_lines: int) -> str:
 
 def _short_title(problem: Problem) -> str:
     """Return the problem's few words, after the client, object or HSMs that it concerns unless they name that."""
-    from hsmctl.status.rules.problem import Cause  # the first frame imports no rules
+    from hsmctl.screens.state.verdicts.problem_names import problem_name  # the first frame imports no rules
+    from hsmctl.status.rules.problem import Cause
 
+    if problem.client and problem.path.code:
+        return problem_name(problem)
     if problem.cause is Cause.INTERRUPTED:  # it is about an id
         return problem.summary
     subject = problem.client or problem.about or list_names(problem.hsms)
@@ -123,7 +128,8 @@ def split_title(full_text: str, short_title: str, width: int) -> tuple[str, str]
     if len(full_text) <= room:
         return full_text, ""
     full_text = full_text.removesuffix(".") + "."
-    end = max(full_text.rfind(f"{punctuation} ", 0, room + 2) for punctuation in ":;.")
+    outside_brackets = _BRACKETS.sub(lambda match: "-" * len(match[0]), full_text)
+    end = max(outside_brackets.rfind(f"{punctuation} ", 0, room + 2) for punctuation in ":;.")
     if end >= _SHORTEST_TITLE:
         return full_text[:end], sentence(full_text[end + 2 :])
     return short_title, full_text

@@ -52,11 +52,12 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     if caution:
         sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
         warning = tinted(sentences, TextRole.WARN)
-    blocks = [block for block in (rows, warning, note_lines, [(SPACE, *keys)] if keys else []) if block]
+    key_lines = [(SPACE, *keys)] if keys else []
+    blocks = [block for block in (rows, note_lines, warning, key_lines) if block]
     spaced = [line for block in blocks for line in ((), *block)][1:]
     if len(spaced) <= room.height:
         return spaced
-    return [line for block in blocks for line in block]
+    return [*rows, *warning, *note_lines, *key_lines]  # what does not fit is cut from the end
 
 
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:

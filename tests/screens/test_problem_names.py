@@ -3,9 +3,11 @@
 from dataclasses import replace
 
 import pytest
+from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, NOW
 from support.world_faults import FAULTS, healthy
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.marks import Mark
 from hsmctl.base.settings import ContextKind
 from hsmctl.host.rules.probe import ProbeAnswer
@@ -95,3 +97,26 @@ async def test_a_card_does_not_count_the_keys_that_the_banner_counts():
     )
     states = [hsm.state for hsms in figures_by_zone(*await read(world)).values() for hsm in hsms]
     assert states == ["active", "fewer keys", "active"]
+
+
+async def test_a_narrow_row_names_the_fault_of_a_path_as_the_banner_does():
+    world = healthy()
+    FAULTS["net-tunnels"](world)
+    FAULTS["key-missing"](world)  # its age takes room from every row
+    connection = world.hsmctl(replace(world.context, kind=ContextKind.AWS))
+    async with staged(connection, start_on="overview", every=NEVER) as stage:
+        await stage.press("c")
+        await stage.sees("× app1: its VPN is down")
+
+
+@pytest.mark.parametrize(
+    ("state", "words"),
+    [(HsmState.CREATE_IN_PROGRESS, "being created"), (HsmState.DELETE_IN_PROGRESS, "being deleted")],
+)
+async def test_a_card_says_that_its_hsm_is_coming_or_going(state, words):
+    world = healthy()
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=(replace(cluster.hsms[0], state=state), *cluster.hsms[1:]))
+    world.plane.stuck = True
+    figures = figures_by_zone(*await read(world, checks=False))
+    assert words in [hsm.state for hsms in figures.values() for hsm in hsms]

@@ -166,6 +166,11 @@ def test_text_is_cut_by_cells_not_by_characters() -> None:
             "c: open",
             "c is open to anyone who can reach it until then.",
         ),
+        (
+            "app2 did not connect (no HSM: none has answered)",
+            "c: open",
+            "app2 did not connect (no HSM: none has answered).",
+        ),
     ],
 )
 def test_a_long_problem_has_a_title_and_loses_no_word(says, title, rest):

@@ -22,6 +22,8 @@ from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence
 from hsmctl.token.rules.hsm_limits import limits
 
+_STATE_WORDS = {HsmState.CREATE_IN_PROGRESS: "being created", HsmState.DELETE_IN_PROGRESS: "being deleted"}
+
 
 class HsmFigures(NamedTuple):
     """What a tile shows; a count is None where CloudWatch has no value."""
@@ -93,7 +95,7 @@ def figures_by_zone(cluster: Cluster, fleet: FleetState) -> dict[str, list[HsmFi
             keys_behind = max(key_counts.values()) - key_counts[hsm_id]
         else:
             keys_behind = 0
-        state = hsm.state.replace("_in_progress", "…").replace("_", " ")
+        state = _STATE_WORDS.get(hsm.state, hsm.state.replace("_", " "))
         mark = marks[hsm_id]
         if hsm.state is HsmState.ACTIVE and own_problems:
             state = _problem_state(own_problems[0], keys_behind)

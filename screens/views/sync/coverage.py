@@ -79,7 +79,7 @@ COLUMNS: tuple[TableColumn[Compared], ...] = (
         heading=("RESULT",),
         text=lambda row: row.result,
         draw=_result_cell,
-        width=20,
+        width=17,
         fills=True,
     ),
 )
