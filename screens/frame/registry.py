@@ -26,7 +26,6 @@ _SCREENS = {
     "recovery": "recovery.RecoveryScreen",
     "integration": "integration.IntegrationScreen",
     "operation": "operation.OperationScreen",
-    "lab": "lab.LabScreen",
     "team": "team.TeamScreen",
     "metrics": "metrics.MetricsScreen",
     "log": "log.LogScreen",
@@ -35,9 +34,10 @@ _SCREENS = {
     "backups": "backups.BackupsScreen",
     "overview": "overview.screen.OverviewScreen",
     "fleet": "fleet.screen.FleetScreen",
+    "lab": "lab.LabScreen",
 }
 """The module below `views` and the class, by screen name. The order matters: a command that several screens have leads
-to the first of them."""
+to the first of them. The lab is last, because what leads there works only in the lab."""
 
 
 def screen_class(noun: str) -> Any:  # noqa: ANN401 - each screen has a constructor of its own
