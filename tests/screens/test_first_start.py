@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.screens.stage import Stage
 from support.world import World
+from textual.widgets import Select
 
 from hsmctl.app.areas import AREAS
 from hsmctl.aws.errors import IamDenial
@@ -77,9 +78,14 @@ async def test_a_file_that_appears_meanwhile_stays_and_escape_goes_on_without_sa
     async with _started(tmp_path, World()) as stage:
         (tmp_path / "new").mkdir()
         (tmp_path / "new/config.toml").write_text("[mine")
-        await stage.pilot.press("down", "tab", "enter", *"eu-west-2", "enter", "ctrl+j")
+        await stage.pilot.press("down")
+        await stage.sees("eu-central-1")
+        stage.app.screen.query_one(Select).value = "eu-west-2"  # a typed search would begin anew after a pause
+        await stage.sees("eu-west-2")
+        await stage.pilot.press("ctrl+j")
         await stage.sees("not TOML")
         await stage.pilot.press("escape")
+        await stage.until(lambda: stage.app.return_value, "the end of the first start")
     assert (tmp_path / "new/config.toml").read_text() == "[mine"
     assert stage.app.return_value == {"profile": "prod [eu]", "region": "eu-west-2"}
 
