@@ -21,6 +21,7 @@ from hsmctl.screens.state.session import context_session
 from hsmctl.screens.state.session.status_reads import read_status
 from hsmctl.screens.state.session.stop_effects import StopEffects
 from hsmctl.screens.widgets import stop_window
+from hsmctl.status.rules.problem import Cause
 
 pytestmark = pytest.mark.extended
 
@@ -199,6 +200,9 @@ async def test_f_releases_no_hold_after_the_first_status_has_failed(monkeypatch)
 
     monkeypatch.setattr(context_session, "read_status", failed_status)
     async with staged(world.hsmctl(), (120, 40), start_on="overview", every=NEVER) as stage:
+        await stage.sees("Problems (2)")
+        (hold,) = (problem for problem in stage.app.sessions.problems if problem.cause is Cause.HELD)
+        assert stage.app.current_screen.table.select(hold.identity)
         await stage.sees("Keep the hold: what it protects could not be read")
         await stage.press("f")
         assert "Allow changes" not in stage.text
