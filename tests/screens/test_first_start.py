@@ -68,6 +68,7 @@ async def test_the_context_is_read_only_and_pinned_to_the_account_that_answered(
         await stage.pilot.press("escape")
         await stage.sees("only counted", "Open the clusters")
         await stage.pilot.press("enter")
+        await stage.until(lambda: stage.app.return_value, "the end of the first start")
     context = load(Flags(), _environ(tmp_path)).context
     assert stage.app.return_value == {"context": "prod-eu"}
     assert (context.name, context.profile, context.region) == ("prod-eu", "prod [eu]", "eu-central-1")
