@@ -20,6 +20,8 @@ from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.rules.agent_host import NoPython
 from hsmctl.token.rules.library_setup import NotInitialized
 
+pytestmark = pytest.mark.extended
+
 FAILURE = NotInitialized("could not use app1", "C_Initialize failed", ckr="CKR_GENERAL_ERROR")
 NO_PYTHON = NoPython("Python on app1 is missing", "it has no python3")
 SAYS = "the PKCS#11 library does not start: C_Initialize failed"

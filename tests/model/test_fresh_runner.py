@@ -4,6 +4,8 @@ import pytest
 from support.model.timeline import MINUTE
 from support.model.walk import Setting, walking
 
+pytestmark = pytest.mark.extended
+
 REQUESTS_OF_0_7_0 = {
     "sync check --all-clusters --require-keys": 15,
     "sync check orders": 9,

@@ -10,6 +10,8 @@ from support.net.network_rows import attachment, transit_route, vpn
 from support.net.other_networks import SUMMARY, add_summary, admit
 from support.net.transit_rows import routes
 
+pytestmark = pytest.mark.extended
+
 BRANCH = "10.60.0.0/16"
 BOTH_VERBS = pytest.mark.parametrize("verb", ["explain", "links"])
 

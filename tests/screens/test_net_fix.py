@@ -17,6 +17,8 @@ from hsmctl.screens.state.content.reachability import Reachability
 from hsmctl.screens.views.net.cause import cause_lines
 from hsmctl.screens.views.net.path import path_lines
 
+pytestmark = pytest.mark.extended
+
 SMALL_PANE = Size(77, 10)
 """The room for the cause at 80x24, below two clients."""
 LOOKS = (" describe-", " get-", " search-")

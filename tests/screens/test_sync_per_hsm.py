@@ -23,6 +23,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import HsmCounts
 
+pytestmark = pytest.mark.extended
+
 IDS = tuple(f"hsm-{number:011}" for number in range(32))
 INFERRED = (Clue("", "", ClueSource.INFERRED),)
 

@@ -37,6 +37,8 @@ from hsmctl.status.rules.status import cluster_status
 from hsmctl.status.status import StatusChecks, StatusOptions
 from hsmctl.sync.rules.advice.situation import EarlierActions, Purchase
 
+pytestmark = pytest.mark.extended
+
 
 def status_of(*changes):
     world = world_with(*changes)

@@ -8,6 +8,8 @@ from support.lab.emulated_aws import ZONES, EmulatedAws, active, add_hsm, cluste
 from hsmctl.lab.faults.fault import ActiveFaults, new_fault
 from hsmctl.lab.faults.replacement import AwsReplacements
 
+pytestmark = pytest.mark.extended
+
 
 class Lab:
     """A cluster of two HSMs."""
