@@ -20,6 +20,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 from hsmctl import __version__
 from hsmctl.app.areas import AREAS
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
 from hsmctl.cli.verb import HELP_ALL, SHARED, shows_everything, write_examples, write_folded, write_shared_options
@@ -34,6 +35,7 @@ DAILY: Mapping[str, str] = {
     "key list": "List keys.",
     "key generate": "Create a key.",
     "user list": "List the users of a cluster.",
+    "config setup": "Find your clusters and client hosts, and save a context.",
     "lab up": "Start an emulated CloudHSM, to try hsmctl without AWS.",
 }
 """The commands that help lists first."""
@@ -213,7 +215,9 @@ def run(
     except KeyboardInterrupt:
         return out.error(HsmctlError("interrupted"), ExitCode.INTERRUPTED, lab=session.names_lab)
     except HsmctlError as error:
-        return out.error(error, error.exit_code, lab=session.names_lab)
+        is_first_contact = lacks_setting(error) and session.lacks_configuration
+        shown = with_first_steps(error) if is_first_contact else error
+        return out.error(shown, error.exit_code, lab=session.names_lab)
     except BrokenPipeError:
         raise
     except Exception as bug:  # noqa: BLE001 - any other exception is an error of this machine or a bug

@@ -16,7 +16,7 @@ from hsmctl.aws.connection_errors import proxy_error
 from hsmctl.aws.foreign_answers import not_from_aws
 from hsmctl.base.aws_profiles import invalid_aws_file
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, LiteralAwsCommand, join_text
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, NoAwsLocation, Unreachable, UsageError
 from hsmctl.base.extras import package_install_command
 from hsmctl.base.progress import waiting_on
 
@@ -146,7 +146,7 @@ def aws_errors(action: str) -> Iterator[None]:
     except boto.InvalidRegionError as error:
         raise UsageError("no AWS region", one_line(error), "write the region like eu-central-1") from error
     except boto.NoRegionError as error:
-        raise UsageError(
+        raise NoAwsLocation(
             "no AWS region", one_line(error), "set --region, AWS_REGION or the context's region"
         ) from error
     except boto.ParamValidationError as error:

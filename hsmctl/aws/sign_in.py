@@ -32,7 +32,7 @@ from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain
 from hsmctl.aws.role_cache import RoleCache
 from hsmctl.base.clock import SystemClock
-from hsmctl.base.errors import Denied, HsmctlError, UsageError
+from hsmctl.base.errors import Denied, HsmctlError, NoAwsCredentials, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import FanOut
 from hsmctl.base.progress import waiting_on
@@ -216,7 +216,7 @@ class SignIn(Credentials):
             except boto.ClientError as error:
                 raise self._refusal(error) from error
             except (boto.NoCredentialsError, boto.CredentialRetrievalError) as error:
-                raise Denied("no AWS credentials", one_line(error), self._chain.renewal) from error
+                raise NoAwsCredentials("no AWS credentials", one_line(error), self._chain.renewal) from error
             except (boto.SSOError, boto.TokenRetrievalError, boto.LoginError) as error:
                 raise Denied("not logged in to AWS", one_line(error), self._chain.renewal) from error
             except _UNTRANSLATED as error:

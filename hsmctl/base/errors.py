@@ -72,6 +72,10 @@ class UsageError(HsmctlError):
     exit_code = ExitCode.USAGE
 
 
+class NoAwsLocation(UsageError):
+    """Neither a context nor the environment names a region, or an endpoint that can be AWS."""
+
+
 class Interrupted(UsageError):
     """The user pressed Ctrl-C at a prompt, so what needed the answer was not done."""
 
@@ -126,6 +130,10 @@ class LoginBlocked(PinError):
 
 class SourceBlocked(LoginBlocked):
     """The team's shared state records that this password was refused."""
+
+
+class NoAwsCredentials(Denied):
+    """No profile, variable or role gives credentials for AWS."""
 
 
 class Conflict(HsmctlError):

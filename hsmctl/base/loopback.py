@@ -10,7 +10,7 @@ import socket
 from ipaddress import IPv6Address, ip_address
 from urllib.parse import urlsplit
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import NoAwsLocation, UsageError
 from hsmctl.base.settings import Context, ContextKind
 
 EMULATOR_ENDPOINT_HINT = "set endpoint_url as hsmctl lab context prints it, or remove emulator to use AWS"
@@ -49,7 +49,7 @@ def check_endpoint(context: Context) -> None:
         why = f"it has emulator = true, but its endpoint {context.endpoint_url} is not localhost"
         raise UsageError(f"context {context.name}", why, EMULATOR_ENDPOINT_HINT)
     if context.environment is ContextKind.AWS and is_local:
-        raise UsageError(
+        raise NoAwsLocation(
             f"context {context.name}" if context.name else "AWS configuration",
             f"the AWS endpoint {context.endpoint_url} is localhost",
             "use --lab, or unset AWS_ENDPOINT_URL and endpoint_url; to rehearse on a lab, see hsmctl lab context",

@@ -20,7 +20,7 @@ from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, is_stored, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
-from hsmctl.base.settings.loader import LAB, folders, load, selected_context
+from hsmctl.base.settings.loader import LAB, config_path, folders, load, selected_context
 from hsmctl.cli.areas import Areas
 from hsmctl.cli.logs import configure
 from hsmctl.cli.output import Format, Output
@@ -176,6 +176,15 @@ class Session:
         if self.out.format in (Format.TABLE, Format.WIDE) and self.hand_over is None:
             self.out.flush()
             self.out.say("next: " + command)
+
+    @property
+    def lacks_configuration(self) -> bool:
+        """Return whether the command runs without a context, and there is no configuration file that could have one."""
+        if "connection" in vars(self):
+            is_chosen = bool(self.connection.context.name)
+        else:
+            is_chosen = bool(selected_context(self.flags, self.environ))
+        return not (is_chosen or config_path(self.environ).exists())
 
     @property
     def names_lab(self) -> bool:

@@ -15,7 +15,7 @@ from urllib.parse import quote
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import HsmctlError, NotFound, Unreachable, UsageError
-from hsmctl.base.settings import Context
+from hsmctl.base.settings import CHOOSE_CONTEXT, Context
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.hints import (
@@ -153,6 +153,9 @@ def no_token_error(context: Context, cluster_id: str | None, missing: MissingSet
     reasons.append(missing.why)
     if not cluster_id:
         fix = missing.fix
+        if not (context.name or context.tokens or context.clients):
+            reasons = ["no context is selected"]
+            fix = CHOOSE_CONTEXT
         if not (names_aws(context) or context.clients):
             fix += "; or use a SoftHSM token of your own: " + _add_softhsm_command(context)
         return UsageError("cannot read keys", join_text("; ", reasons), fix)

@@ -12,6 +12,7 @@ from support.command_run import Ran, hsmctl
 from support.sync.applications import context_with_passwords, hold_keys, owned_key
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
 
+from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.manual_pages import MANUAL
 from hsmctl.base.secret import Source, SourceKind
@@ -126,3 +127,19 @@ def test_the_report_has_the_denied_action_but_no_name_or_id(world: World, tmp_pa
     names = (ACCOUNT, CLUSTER, *HSMS, "alice", "app1", "10.1.2.3", "prod", "crypto_user", "horse", str(tmp_path))
     assert [name for name in names if name in report] == []
     assert doctor(world, tmp_path, "--out", str(tmp_path / "report.json")).code == ExitCode.OK
+
+
+def test_a_degraded_cluster_is_tested(world: World, tmp_path: Path) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.DEGRADED)
+    assert results(doctor(world, tmp_path))["metrics"][0] == "ok"
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [((), ExitCode.OK), (("--assumptions",), ExitCode.UNKNOWN), (("--cluster", CLUSTER), ExitCode.UNKNOWN)],
+)
+def test_tests_that_were_asked_for_and_could_not_run_are_no_pass(
+    world: World, tmp_path: Path, words: tuple[str, ...], code: ExitCode
+) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.UNINITIALIZED)
+    assert doctor(world, tmp_path, *words).code == code

@@ -98,7 +98,8 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     With a context in AWS it tests the assumptions that `hsmctl help limits` lists: permissions, metrics, logs,
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
     Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong. That includes a
-    command that cloudhsm-cli refuses, and an answer that hsmctl cannot read.
+    command that cloudhsm-cli refuses, and an answer that hsmctl cannot read. Exit code 3: --assumptions or --cluster
+    was given, and no cluster could be tested.
 
     To check the configuration file in detail use `config check`, to test PKCS#11 mechanisms `token doctor`.
     """
@@ -114,9 +115,13 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     if out is not None:
         write_output(out, _REPORT, _build_report(session, local_results, test_run, assumption_results))
         session.out.say(f"Wrote {out}: {pluralize(len(findings), 'result')} without names, ids or secrets")
-    has_failure = any(finding.level is FindingLevel.BAD for finding in findings)
+    code = ExitCode.OK
+    if any(finding.level is FindingLevel.BAD for finding in findings):
+        code = ExitCode.NO
+    elif should_test and test_run is None and (assumptions or cluster):
+        code = ExitCode.UNKNOWN
     warnings = ("this tested the lab, which proves nothing about AWS",) if test_run and session.names_lab else ()
-    return session.show_local(VIEW, findings, code=ExitCode.NO if has_failure else ExitCode.OK, warnings=warnings)
+    return session.show_local(VIEW, findings, code=code, warnings=warnings)
 
 
 def _has_working_aws_context(session: Session, local_results: Iterable[DoctorRow]) -> bool:
@@ -133,7 +138,7 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     If there is no cluster to test, return None and a single result, named "all", that says why.
 
     Args:
-        name: The cluster's id or name; None for the first ACTIVE cluster with an HSM.
+        name: The cluster's id or name; None for the first activated cluster with an ACTIVE HSM.
     """
     from hsmctl.app.assumptions.result import Tested
     from hsmctl.app.assumptions.run import Assumptions
@@ -146,12 +151,12 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     if not name:
         for warning in unmatched_sections(session.connection.context, clusters):
             session.out.say("warning: " + warning)
-    usable = [cluster for cluster in clusters if cluster.active_hsms and cluster.state is ClusterState.ACTIVE]
+    usable = [cluster for cluster in clusters if cluster.active_hsms and cluster.state.in_service]
     if not usable:
         return None, {
             "all": Tested(
                 FindingLevel.UNKNOWN,
-                "not tested: no ACTIVE cluster has an HSM",
+                "not tested: no activated cluster has an ACTIVE HSM",
                 Command("status", cluster=SAME_CLUSTER),
             )
         }
@@ -264,8 +269,8 @@ def _is_installed(name: str) -> bool:
 
 def _check_configuration(path: Path) -> DoctorRow:
     if not path.exists():
-        step = "hsmctl config setup"
-        return DoctorRow(level=FindingLevel.OK, what="configuration", says=f"not created yet ({path})", next_step=step)
+        says = f"not created yet ({path})"
+        return DoctorRow(level=FindingLevel.UNKNOWN, what="configuration", says=says, next_step="hsmctl config setup")
     if path.stat().st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         # The file can name commands that hsmctl runs.
         says = f"other users can write {path}"
@@ -330,7 +335,7 @@ def _check_context(session: Session) -> DoctorRow:
     if not context.name:
         step = "--context NAME or --lab"
         return DoctorRow(
-            level=FindingLevel.OK,
+            level=FindingLevel.UNKNOWN,
             what=_CONTEXT_CHECK,
             says="no context selected; AWS credentials not checked",
             next_step=step,

@@ -21,7 +21,7 @@ from hsmctl.access.key_packages import KeyPackages
 from hsmctl.app.setup.dialog import ALL, MOST_LISTED, SetupQuestion
 from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, file_errors
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
@@ -33,10 +33,13 @@ from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import addressed_clusters, judge_serving
+from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
 """Matches `[USER@]HOST[:PORT]`. Its groups are the user, an IPv6 address or a name, and the port."""
+
+_SESSION_MANAGER = "if port 22 is closed, use Session Manager: " + Command("help", "client-hosts", cluster=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -328,7 +331,11 @@ class HostSetup:
         if candidate.source:
             settings[f"{key_prefix}.source"] = candidate.source
         self._draft.try_out(settings)
-        settings |= settings_of(key_prefix, **self._locate_installation(candidate.name))
+        try:
+            settings |= settings_of(key_prefix, **self._locate_installation(candidate.name))
+        except HostDown as error:
+            error.hint = join_text("; ", (error.hint, _SESSION_MANAGER))
+            raise
         self._draft.try_out(settings)
         self._test_host(candidate.name)
         self._draft.save(settings)

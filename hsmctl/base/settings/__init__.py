@@ -204,6 +204,9 @@ class Flags:
     endpoint_url: str | None = None
 
 
+CHOOSE_CONTEXT = "choose one with --context NAME or --lab"
+
+
 def check_may_write(context: Context, break_glass: str = "") -> None:
     """Raise Denied if no context is selected, or the context is read-only or protected.
 
@@ -212,7 +215,7 @@ def check_may_write(context: Context, break_glass: str = "") -> None:
     """
     name = f"context {context.name}"
     if not context.name:
-        raise Denied("no context selected", "changes need a context", "choose one with --context NAME or --lab")
+        raise Denied("no context selected", "changes need a context", CHOOSE_CONTEXT)
     if context.read_only:
         allow = config_set({"read_only": "false"}, context=context.name)
         fix = "choose another context with --context NAME, or allow changes in this one: " + allow

@@ -20,6 +20,7 @@ from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.time_limit import larger_limit, seconds_left
+from hsmctl.cli.first_steps import FIRST_STEPS, NO_CONFIGURATION
 from hsmctl.cli.parameters import Completed, Rare, timeout_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
@@ -110,6 +111,8 @@ def noun(
     code = session.show(view, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)
+    elif shown.unread and not contexts and session.lacks_configuration:
+        session.out.advise(f"{NO_CONFIGURATION}; " + FIRST_STEPS)
     return code
 
 
