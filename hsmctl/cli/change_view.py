@@ -14,6 +14,7 @@ from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import advice_lines
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clip_long_words, elapsed_text
+from hsmctl.change.rules.alike_warnings import fold_alike_warnings
 from hsmctl.change.rules.event import ENDED_EARLY, OperationFinished
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step, finality
 from hsmctl.change.rules.plan_checks import fold_checks, loss_checks
@@ -232,7 +233,7 @@ def _title_lines(plan: PlanShown, names: ClusterNames) -> Iterator[str]:
 
 
 def _closing_lines(plan: PlanShown) -> Iterator[str]:
-    for warning in dict.fromkeys(plan.warnings):
+    for warning in fold_alike_warnings(plan.warnings):
         yield from advice_lines("warning: ", warning)
     if plan.cost:
         yield f"cost: {plan.cost}"

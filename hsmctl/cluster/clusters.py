@@ -126,13 +126,15 @@ class Clusters(Service):
         return replace(plan, warnings=(*self._backup_warnings(backup), *plan.warnings, *password_warnings))
 
     def _backup_warnings(self, backup: Backup) -> Iterator[str]:
-        """Yield what speaks against restoring this backup: failed restore tests, its age and its expiry."""
+        """Yield what speaks against restoring this backup: failed restore tests, a newer one, its age and expiry."""
         backups = self.use(Backups)
         yield from backups.failed_drill_warnings(backup)
+        sources = backups.sources()
+        yield from sources.newer_backup_warnings(backup)
         taken = f" of {instant(backup.created)}" if backup.created else ""
         yield f"keys and users created after the backup{taken} will be absent"
         if not backup.never_expires:
-            yield from backups.sources().expiry_warnings(backup, self.clock.now())
+            yield from sources.expiry_warnings(backup, self.clock.now())
 
     def plan_create_unchecked(self, wanted: NewCluster, preconditions: tuple[Precondition, ...] = ()) -> Plan:
         """Plan to create a cluster without checking options, subnets and quota.

@@ -144,3 +144,19 @@ def test_a_restore_says_what_will_be_absent(region) -> None:
 def test_a_restore_warns_if_its_backup_is_about_to_expire(region, is_retained) -> None:
     region.change_source(created=NOW - timedelta(days=89), never_expires=is_retained)
     assert ("expires on" in region.plan(RESTORE)) is not is_retained
+
+
+@pytest.mark.parametrize(
+    ("values", "has_newer"),
+    [
+        ({}, True),
+        ({"cluster_id": "", "source_cluster": CLUSTER}, True),
+        ({"created": NOW}, False),
+        ({"cluster_id": "cluster-another2345"}, False),
+    ],
+)
+def test_a_restore_names_a_newer_backup_of_the_same_cluster(tmp_path, values, has_newer) -> None:
+    region = Region(tmp_path)
+    region.change_source(**values)
+    warning = f"there is a newer backup: {region.plane.backup_list[0].backup_id}"
+    assert (warning in region.plan(RESTORE)) is has_newer

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import Command
+from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import newest_ready
 
@@ -47,6 +48,18 @@ class SourceBackups:
         """Name each cluster that would be left without a backup."""
         for cluster in self.dependents(backup):
             yield f"{cluster.cluster_id} was restored from {backup.backup_id}, and has no backup of its own yet"
+
+    def newer_backup_warnings(self, backup: Backup) -> Iterator[str]:
+        """Name the newest READY backup of the same cluster, or copy of one, if it is newer than this one."""
+        origin = backup.source_cluster or backup.cluster_id
+        dates = {
+            other.backup_id: other.created
+            for other in self.backups
+            if other.state is BackupState.READY and other.created and origin in (other.source_cluster, other.cluster_id)
+        }
+        newest_id = max(dates, key=dates.__getitem__, default="")
+        if origin and newest_id and backup.created and dates[newest_id] > backup.created:
+            yield f"there is a newer backup: {newest_id} of {instant(dates[newest_id])}"
 
     def expiry(self, backup: Backup, days: int | None = None) -> datetime | None:
         """Return when the retention policy deletes a backup that is not retained; None if never, or unknown.

@@ -16,6 +16,7 @@ from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_o
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import pluralize
+from hsmctl.change.rules.alike_warnings import fold_alike_warnings
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
@@ -97,7 +98,7 @@ class PlanWording:
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps, warnings and cost reworded."""
         steps = tuple(replace(step, says=self.text(step.says)) for step in plan.steps)
-        warnings = tuple(map(self.text, dict.fromkeys(plan.warnings)))
+        warnings = tuple(map(self.text, fold_alike_warnings(plan.warnings)))
         cost = _cost_text(plan, self.context)
         # Drop the advice to set a price if this window cannot save that setting.
         if commands_in(SET_PRICE)[0] not in self.settings:
