@@ -69,6 +69,7 @@ _LISTED_WITHIN = timedelta(minutes=2)
 """For how long a reading of the cluster can lack an HSM that was just ordered."""
 ATTACH_EVIDENCE = "Attach the evidence, in which names are redacted."
 _KEEP_LOCKED_TITLE = "Keep the user locked"
+_OUR_ADVICE = "AWS documents no such repair."
 _AWS_COPIES_KEYS = "AWS copies keys in the background."
 _REFUSAL_LASTS = timedelta(hours=1)
 """For how long a repair that AWS has refused is not advised again."""
@@ -274,9 +275,9 @@ class _MissingKeyAdvice:
         if any(hsm.extra_keys for hsm in self._counted_hsms):
             return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
         if faulty := self._repairable_hsm():
-            repair, *later_steps = _repair_steps(faulty, "AWS does not prescribe this.")
+            repair, *later_steps = _repair_steps(faulty, _OUR_ADVICE)
             return hold, wait, replace(repair, due=True), _optional_support_step(situation), *later_steps
-        add = _add_hsm_step(situation, self._ids_to_replace(), "AWS does not prescribe this.")
+        add = _add_hsm_step(situation, self._ids_to_replace(), _OUR_ADVICE)
         removal = self._removal_steps()
         if self._has_replacement():
             joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]

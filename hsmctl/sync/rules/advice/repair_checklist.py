@@ -43,6 +43,15 @@ _HOLD, _WAIT, _FIND, _ADD, _VERIFY, _REMOVE, _CHECK = range(7)
 """The rows for a missing key."""
 _ROWS_BY_VERB = {"sync hold set": _HOLD, "hsm add": _ADD, "sync hold release": _REMOVE, "hsm remove": _REMOVE}
 """The row that is current while this command is due. Checks and waits are due in several rows."""
+_OWN_VERBS = {
+    _HOLD: "sync hold set",
+    _FIND: "sync check",
+    _ADD: "hsm add",
+    _VERIFY: "sync check",
+    _REMOVE: "hsm remove",
+    _CHECK: "sync check",
+}
+"""The command that does what each row says. Any other step that is due keeps its own title."""
 _WHOLE_REPAIRS = ("hsm replace", "operation resume")
 
 
@@ -263,10 +272,8 @@ class _MissingKeyRows:
             for position, (title, is_done) in enumerate(self._rows(current))
         )
         due = checklist.due
-        comes_first = due.action in (StepAction.WAIT, StepAction.EVIDENCE) or checklist.due_command_is(
-            "operation resume", "hsm replace", "sync hold release"
-        )
-        if not (comes_first or checklist.is_one_plan) and current != _WAIT:
+        is_rows_own = due.action is not StepAction.WAIT and _verb(due) == _OWN_VERBS.get(current)
+        if is_rows_own and not checklist.is_one_plan:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else short_label(self._finding.name)
         is_running = checklist.due_command_is("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
