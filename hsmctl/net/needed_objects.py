@@ -25,7 +25,7 @@ _CLIENT_QUERIES = {
     ClientKind.ENI: [(NetworkKind.INTERFACES, SelectBy.BY_ID)],
     ClientKind.INSTANCE: [(NetworkKind.INTERFACES, SelectBy.BY_INSTANCE), (NetworkKind.INSTANCES, SelectBy.BY_ID)],
     ClientKind.IP: [(NetworkKind.INTERFACES, SelectBy.BY_ADDRESS)],
-    ClientKind.GROUP: [(NetworkKind.INTERFACES, SelectBy.BY_GROUP)],
+    ClientKind.GROUP: [(NetworkKind.SECURITY_GROUPS, SelectBy.BY_ID), (NetworkKind.INTERFACES, SelectBy.BY_GROUP)],
     ClientKind.SUBNET: [(NetworkKind.SUBNETS, SelectBy.BY_ID), (NetworkKind.INTERFACES, SelectBy.BY_SUBNET)],
 }
 
@@ -186,7 +186,7 @@ def far_region(peering_rows: Iterable[JsonObject], attachment: Attachment) -> st
 
 
 def client_objects(clients: Iterable[Client], region: str) -> set[NeededObject]:
-    """Return the objects that locate the clients: their interfaces, and their instance or subnet."""
+    """Return the objects that locate the clients: their interfaces, and their instance, group or subnet."""
     objects = set()
     for client in clients:
         value = str(client.address) if client.kind is ClientKind.IP else client.name

@@ -80,12 +80,12 @@ def reach_by_paths(
     blocked_hsms = {}
     for name, client in clients.items():
         client_pairs = [pair for pair in pairs if pair.client == client.name]
-        worst_pairs[name] = min(client_pairs, key=lambda pair: _WORST_FIRST.index(pair.verdict))
+        worst_pairs[name] = min(client_pairs, key=_urgency)
         reached_counts[name] = len(cluster.hsms) - len(_hsms_with(client_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
         blocked_hsms[name] = _hsms_with(client_pairs, NetVerdict.BLOCKED)
     cut_off_hosts = [entry.name for entry in entries if entry.remote and reached_counts.get(entry.name) == 0]
     return ClientReach(
-        verdicts={name: pair.verdict for name, pair in worst_pairs.items()},
+        verdicts={name: _verdict(pair) for name, pair in worst_pairs.items()},
         causes={name: cause for name, pair in worst_pairs.items() if (cause := _deciding_finding(pair))},
         hsms=len(cluster.hsms),
         reached=reached_counts,
@@ -96,12 +96,21 @@ def reach_by_paths(
     )
 
 
+def _urgency(pair: PairResult) -> tuple[int, int]:
+    """Return a key that sorts the worst result first. What AWS can never show comes after every visible fault."""
+    return _WORST_FIRST.index(pair.visible_verdict), _WORST_FIRST.index(pair.verdict)
+
+
+def _verdict(pair: PairResult) -> NetVerdict:
+    """Return the pair's verdict, in which a doubt that can never end does not hide that the path is degraded."""
+    return pair.verdict if pair.visible_verdict is NetVerdict.REACHABLE else pair.visible_verdict
+
+
 def _hsms_with(pairs: Sequence[PairResult], *verdicts: NetVerdict) -> list[str]:
     return sorted({pair.hsm for pair in pairs if pair.verdict in verdicts})
 
 
 def _deciding_finding(pair: PairResult) -> NetFinding | None:
-    """Return the first finding that blocks the path, or else the first that makes it unknown or degraded."""
+    """Return the first finding that blocks, or else the first that decides; an `invisible` one only if all are."""
     deciding = [finding for finding in pair.findings if finding.decides]
-    blocking = [finding for finding in deciding if finding.blocks]
-    return next(iter(blocking or deciding), None)
+    return min(deciding, key=lambda finding: (not finding.blocks, bool(finding.invisible)), default=None)

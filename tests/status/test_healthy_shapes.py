@@ -15,6 +15,7 @@ from support.healthy import checks
 from support.healthy.checks import AUDITS, CRON_LINE, METRICS, UI_HEADER, checks_of, run_check, state_intent
 from support.healthy.shaped_world import ShapedWorld
 from support.healthy.shapes import PAIRS, SHAPES, Shape
+from support.healthy.workers import block_workers, start_worker
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.skipped_hosts import HostDown
@@ -29,6 +30,8 @@ CASES = [
 ]
 TAKES_AWAY = re.compile(r"hsmctl (hsm remove|\w+ delete|cluster scale .*--per-az)|revoke-security-group")
 MONITORS = ("status", METRICS, UI_HEADER)
+UNSEEN_PATH_CODES = {"net explain": (ExitCode.UNKNOWN,), checks.AVAILABILITY_RULES: (ExitCode.PARTIAL,)}
+"""The exit codes of the checks that never pass a path which they have not seen."""
 
 
 def test_the_exceptions_are_checks_of_the_command_tree() -> None:
@@ -79,6 +82,10 @@ def reach_green(world: ShapedWorld, check: str) -> int:
     if ran.code and state_intent(world, ran):
         ran = run_check(world, check)
     allowed = (ExitCode.OK, ExitCode.NO, ExitCode.PARTIAL) if check in AUDITS else (ExitCode.OK,)
+    if world.shape.workers and not world.shape.parked_by:
+        allowed = UNSEEN_PATH_CODES.get(check, allowed)
+        if (world.shape.workers, check) == ("group-at-zero", "net links"):
+            allowed = (ExitCode.UNKNOWN,)
     assert ran.code in allowed, f"{check} is not green\n{ran.out}{ran.err}"
     return ran.code
 
@@ -106,6 +113,11 @@ def add_fault(world: ShapedWorld) -> tuple[str, ...]:
             for backup in world.plane.backup_list
         )
         return *MONITORS, CRON_LINE, "backup check"
+    if shape.workers:
+        block_workers(world.network.snapshot)
+        if shape.workers == "group-at-zero":
+            start_worker(world.network.snapshot)
+        return MONITORS
     first, *others = world.cluster.active_hsms
     if not (others and shape.has_keys):
         world.estate.sick.add(first.hsm_id)

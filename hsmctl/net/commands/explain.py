@@ -101,8 +101,9 @@ def _add_hsmctl_fixes(session: Session, cluster: Cluster, rows: Sequence[PairRow
     admissions: dict[str, tuple[str, str]] = {}
     for row in rows:
         findings = list(row.findings)
-        # `client add` allows the host's own address, which the HSM does not see behind NAT.
-        is_translated = any(finding.code == FindingCode.NAT_REWRITES_SOURCE for finding in findings)
+        # `client add` allows the host's own address, which the HSM does not see behind NAT or a pod's node.
+        translations = (FindingCode.NAT_REWRITES_SOURCE, FindingCode.POD_SOURCE_TRANSLATED)
+        is_translated = any(finding.code in translations for finding in findings)
         for index, finding in enumerate(findings):
             if row.name and finding.code == FindingCode.SG_INGRESS_NO_MATCH and not is_translated:
                 if row.name not in admissions:

@@ -7,7 +7,7 @@ could zeroize an HSM. The command analyzes a snapshot of the AWS network configu
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, Scale
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import Column, table
@@ -70,6 +70,8 @@ class SourceRow:
     """The command that shows the rules."""
     why: NetFindingRow | None
     """What is unknown about its path."""
+    holds_group: str | None = None
+    """For a subnet's range, a registered security group that has hosts there."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +88,8 @@ class NetExposure:
     unknown: tuple[NetFindingRow, ...]
     gateways: tuple[str, ...] = ()
     """The gateways among the registered clients' interfaces, through which others may connect."""
+    empty_groups: tuple[str, ...] = ()
+    """The unregistered security groups that the HSMs allow, and that no host has now."""
 
 
 @verb(
@@ -189,14 +193,18 @@ def _document(exposed: Exposure, registered: tuple[str, ...]) -> NetExposure:
         clauses.append(f"{pluralize(open_count, 'unregistered source')} can reach the HSMs")
     if unknown_count:
         clauses.append(f"{pluralize(unknown_count, 'item')} unknown")
+    says = ", ".join(clauses) or "only registered clients can reach the HSMs"
+    if exposed.empty_groups and not clauses:
+        says = f"no unregistered host can reach the HSMs now, but they admit {list_names(exposed.empty_groups)}"
     return NetExposure(
         verdict=verdict,
-        says=", ".join(clauses) or "only registered clients can reach the HSMs",
+        says=says,
         exit=verdict.exit_code,
         registered=registered,
         sources=tuple(sources),
         unknown=tuple(map(finding_row, exposed.gaps)),
         gateways=exposed.gateways,
+        empty_groups=exposed.empty_groups,
     )
 
 
@@ -217,6 +225,7 @@ def _source_row(access: AccessFound) -> SourceRow:
         let_in_by=group_ids,
         fix=AwsCommand(f"ec2 describe-security-group-rules --filters Name=group-id,Values={','.join(group_ids)}"),
         why=uncertainty,
+        holds_group=access.holds_group or None,
     )
 
 
@@ -225,17 +234,27 @@ def _lines(document: NetExposure, page: Page) -> Iterator[str]:
     yield f"  registered: {', '.join(document.registered) or 'none'}"
     if document.gateways:
         yield f"  They include gateways, whose users were not checked: {', '.join(document.gateways)}"
+    if document.empty_groups:
+        yield f"  Admitted and not registered, but without hosts now: {', '.join(document.empty_groups)}"
     if document.sources:
         yield ""
         yield from _table(document, page)
         yield ""
         yield from dict.fromkeys(f"  rules  {row.fix}" for row in document.sources)
         yield "  register an expected client: " + set_client(NAME, source=INSTANCE)
+        yield from _subnet_advice(document.sources)
     if document.unknown:
         yield ""
         yield from (f"{Mark.UNREADABLE.glyph} {gap.code}: {gap.sentence}" for gap in document.unknown)
     uncertainties = (*document.unknown, *(row.why for row in document.sources if row.why))
     yield from dict.fromkeys(f"  next: {gap.fix}" for gap in uncertainties if gap.code in _SETTLED_BY_SETTINGS)
+
+
+def _subnet_advice(sources: Sequence[SourceRow]) -> Iterator[str]:
+    """Say how to accept the rule that `net explain` prints for a group whose references do not work on its path."""
+    for subnet_id, group_id in {row.place: row.holds_group for row in sources if row.holds_group}.items():
+        yield f"  {subnet_id} has hosts of the client {group_id}, but any other host there is admitted too."
+        yield "  If that is intended: " + set_client(NAME, source=str(subnet_id))
 
 
 def _table(document: NetExposure, page: Page) -> list[str]:

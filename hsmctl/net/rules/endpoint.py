@@ -16,6 +16,7 @@ from enum import StrEnum
 from hsmctl.aws.cluster import Hsm
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.cidr import Address, Cidr
+from hsmctl.net.rules.finding import Invisible
 from hsmctl.net.rules.interface_roles import (
     CLIENT_VPN_DESCRIPTION,
     InterfaceRole,
@@ -298,6 +299,8 @@ class Endpoint:
     """A security group that a fix can name to mean this client or cluster and no other; empty if none."""
     shared_with: str = ""
     """A phrase that says which other hosts a rule for `prefixes` would also allow."""
+    vacancy: Invisible | None = None
+    """Set if it stands for a range that is known to have no host."""
 
     def __str__(self) -> str:
         address = str(self.address)

@@ -34,6 +34,7 @@ from hsmctl.net.rules.finding import (
     Direction,
     FindingCode,
     HopKind,
+    Invisible,
     NetFinding,
     NetPath,
     NetSeverity,
@@ -48,11 +49,18 @@ from hsmctl.net.rules.finding import (
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
-from hsmctl.net.rules.members import bystanders, members_by_part, members_of_group, resolve_subnet_to_range
+from hsmctl.net.rules.members import (
+    bystanders,
+    is_fully_visible,
+    is_known_empty,
+    members_by_part,
+    members_of_group,
+    resolve_subnet_to_range,
+)
 from hsmctl.net.rules.missing_data import ACTIONS, not_read_finding
 from hsmctl.net.rules.open_paths import OpenPaths
 from hsmctl.net.rules.packet_path import CheckedHop, PacketFlow, PacketPath, make_hop
-from hsmctl.net.rules.pods import may_use_node_address, node_of, source_translated_finding
+from hsmctl.net.rules.pods import as_doubt_about_pod, may_use_node_address, node_of, source_translated_finding
 from hsmctl.net.rules.security_group import Opening, check_opening, check_stale_references
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.summary_routes import check_summary
@@ -120,6 +128,8 @@ class _PairCheck:
                 not_read_finding("NetworkInterfaces", f"the list of interfaces with {name}", Direction.BOTH)
             )
         members = members_of_group(self._snapshot, name, self._query.family, self._query.hsm_interfaces)
+        if is_known_empty(self._snapshot, name, self._query.hsm_interfaces):
+            return self._unchecked_results(_empty_group_finding(name))
         if not members:
             return self._unchecked_results(_no_members_finding(name, self._query.family))
         return self._with_bystanders(self._merge_results(self._check_members(members)), members)
@@ -128,28 +138,46 @@ class _PairCheck:
         """Check an address range, split into parts wherever rules or routes may differ.
 
         In each part, the known interfaces are checked; if it has none, its first address stands for all. Parts that lie
-        in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others.
+        in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others. So are the empty
+        parts of a range that only pods use, because a pod there would have its node's address too.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
         except TooFragmentedError:
             return self._unchecked_results(too_fragmented_finding(self.client.name))
-        results: dict[Cidr, tuple[PairResult, ...]] = {}
-        checked_members: list[Endpoint] = []
         parts = tuple(part for part in parts if not self._snapshot.is_unused(part.address)) or parts
-        by_part = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
-        for part, candidates in by_part.items():
-            vpc_ids = nearest_vpcs(
-                self._snapshot, (member.vpc_id for member in candidates), self.client, part.address, self._hsm
-            )
-            members = [member for member in candidates if member.vpc_id in vpc_ids]
-            if members and part.family == self._query.family:
+        candidates = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
+        by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
+        all_members = [member for members in by_part.values() for member in members]
+        has_only_pods = bool(all_members) and all(map(self._is_pod, all_members))
+        vacancy = Invisible.UNUSED_PART if all_members else Invisible.NO_HOSTS
+        results: dict[Cidr, tuple[PairResult, ...]] = {}
+        for part, members in by_part.items():
+            if members:
                 results |= self._check_members(members)
-                checked_members += members
-            else:
-                stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), address=part.address)
-                results[part] = self.check_host(stand_in)
-        return self._with_bystanders(self._merge_results(results), checked_members)
+            elif not has_only_pods:
+                results[part] = self._check_empty_part(part, vacancy)
+        return self._with_bystanders(self._merge_results(results), all_members)
+
+    def _nearest_members(self, part: Cidr, candidates: Sequence[Endpoint]) -> list[Endpoint]:
+        """Return the members of a part that are meant if several VPCs have its addresses."""
+        if part.family != self._query.family:
+            return []
+        vpc_ids = (member.vpc_id for member in candidates)
+        nearest_ids = nearest_vpcs(self._snapshot, vpc_ids, self.client, part.address, self._hsm)
+        return [member for member in candidates if member.vpc_id in nearest_ids]
+
+    def _is_pod(self, end: Endpoint) -> bool:
+        return self._hsm is not None and may_use_node_address(self._snapshot, end, self._hsm)
+
+    def _check_empty_part(self, part: Cidr, vacancy: Invisible) -> tuple[PairResult, ...]:
+        """Check a part's first address. A client of one address is not vacant without a host, but lost."""
+        stand_in = replace(self.client, kind=ClientKind.CIDR, name=str(part), address=part.address)
+        end, findings = locate_client(self._snapshot, stand_in, self._query.family, self._hsm)
+        is_one_address = self.client.cidr == part.address.host
+        if end and end.subnet and is_fully_visible(self._snapshot, end.subnet) and not is_one_address:
+            end = replace(end, vacancy=vacancy)
+        return self._check_endpoint(end, _EndFindings(stand_in.name, findings, self._hsm_findings))
 
     def _with_bystanders(self, pairs: tuple[PairResult, ...], members: Sequence[Endpoint]) -> tuple[PairResult, ...]:
         """Add a note that names the blocked interfaces of AWS's services beside the members."""
@@ -192,7 +220,7 @@ class _PairCheck:
         ends = ends._replace(client_findings=named_findings)
         if end is None or hsm is None:
             return tuple(_pair_result(self._query, port, ends) for port in self._query.ports)
-        if may_use_node_address(self._snapshot, end, hsm):
+        if self._is_pod(end):
             return self._check_pod(end, hsm, ends)
         if end.client_vpn and not self._snapshot.client_vpns[end.client_vpn].gateway_id:
             return self._check_client_vpn(self._snapshot.client_vpns[end.client_vpn], hsm, ends)
@@ -243,7 +271,9 @@ class _PairCheck:
         """
         node = node_of(self._snapshot, pod)
         ends = ends._replace(client_findings=(*ends.client_findings, source_translated_finding(pod, node)))
-        as_pod = self._check_all_alternatives(widen_to_client(self._snapshot, pod, self.client), hsm, ends)
+        # No fix for the pod's own address is shown, so neither is the remark on whom that would admit.
+        own_address = replace(widen_to_client(self._snapshot, pod, self.client), shared_with="")
+        as_pod = self._check_all_alternatives(own_address, hsm, ends)
         if node is None:
             as_node = self._unchecked_results(
                 not_read_finding("NetworkInterfaces", f"the node of {pod.name}", Direction.FORWARD)
@@ -305,6 +335,7 @@ def _merge_node_and_pod_results(as_node: PairResult, as_pod: PairResult) -> Pair
     """
     if as_node.verdict is NetVerdict.BLOCKED and as_pod.verdict is NetVerdict.BLOCKED:
         return as_node
+    as_pod = replace(as_pod, findings=tuple(map(as_doubt_about_pod, as_pod.findings)))
     return merge_alternatives((as_node, as_pod), NetSeverity.UNKNOWN)
 
 
@@ -327,6 +358,11 @@ def _blocked_services_finding(interface_ids: Sequence[str]) -> NetFinding:
     return make_finding(
         FindingCode.SERVICE_INTERFACE_BLOCKED, Direction.FORWARD, sentence, evidence=interface_ids, fix=""
     )
+
+
+def _empty_group_finding(group_id: str) -> NetFinding:
+    finding = _no_members_finding(group_id, 4)
+    return replace(finding, sentence=f"no host has {group_id} now.", invisible=Invisible.NO_HOSTS)
 
 
 def _no_members_finding(group_id: str, family: int) -> NetFinding:

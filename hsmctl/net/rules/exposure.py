@@ -102,6 +102,8 @@ class AccessFound:
     """The HSMs' security groups that allow it."""
     why: NetFinding | None = None
     """What is unknown about its path."""
+    holds_group: str = ""
+    """For a subnet's range, a registered security group with hosts there, which a rule by address may mean."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,6 +116,8 @@ class Exposure:
     """Findings about what could not be checked."""
     gateways: tuple[str, ...] = ()
     """The Client VPN endpoints and other gateways' interfaces that count as registered by their subnet or group."""
+    empty_groups: tuple[str, ...] = ()
+    """The unregistered security groups that the HSMs allow, and that no host has now."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,6 +140,18 @@ class Registered:
         if not registered_ids.isdisjoint(names):
             return True
         return any(map(interface.has_address, addresses)) or any(map(interface.address_in, ranges))
+
+    def is_hsm(self, interface: Interface) -> bool:
+        """Return whether the interface is that of an HSM."""
+        return any(hsm.eni_id == interface.id for hsm in self.hsms)
+
+    def group_with_hosts_in(self, snapshot: Snapshot, subnet_id: str) -> str:
+        """Return a registered security group that has hosts in the subnet; empty if there is none."""
+        for client in self.clients:
+            hosts = (member for member in snapshot.members_of(client.name) if member.role is InterfaceRole.HOST)
+            if any(host.subnet_id == subnet_id for host in hosts):
+                return client.name
+        return ""
 
     def includes_users_of(self, snapshot: Snapshot, gateway: Interface) -> bool:
         """Return whether a client stands for a gateway's users: it has the gateway, and no host that it could mean."""
@@ -175,10 +191,12 @@ def find_exposure(
     pairs_by_source: dict[AccessSource, list[PairResult]] = {}
     gaps: list[NetFinding] = []
     prefixes = registered.prefixes(snapshot)
+    allowed_group_ids: set[str] = set()
     for hsm in registered.hsms:
         if not hsm.eni_id:
             continue  # an HSM without an interface cannot be reached
         allowed = _allowed_sources(snapshot, hsm, ports)
+        allowed_group_ids |= allowed.member_ids
         gaps += allowed.gaps
         gaps += _hidden_members(snapshot, registered, allowed.member_ids)
         if allowed.member_ids and not members_known:
@@ -207,7 +225,17 @@ def find_exposure(
                 set(_registered_gateways(snapshot, registered, ports)) - {access.source.place for access in accesses}
             )
         ),
+        empty_groups=tuple(_empty_groups(snapshot, registered, allowed_group_ids)) if members_known else (),
     )
+
+
+def _empty_groups(snapshot: Snapshot, registered: Registered, group_ids: set[str]) -> Iterator[str]:
+    """Yield those of the groups that are no client, and that neither a host nor an HSM has."""
+    for group_id in sorted(group_ids - {client.name for client in registered.clients}):
+        members = snapshot.members_of(group_id)
+        is_used = any(member.role.can_connect or registered.is_hsm(member) for member in members)
+        if not is_used and not snapshot.accounts.hides_members(group_id):
+            yield group_id
 
 
 def _registered_gateways(snapshot: Snapshot, registered: Registered, ports: tuple[int, ...]) -> Iterator[str]:
@@ -416,7 +444,7 @@ def _unregistered_members(snapshot: Snapshot, registered: Registered, group_ids:
     hsm_interfaces = (interfaces[hsm.eni_id] for hsm in registered.hsms if hsm.eni_id in interfaces)
     hsm_group_ids = {group_id for interface in hsm_interfaces for group_id in interface.group_ids or ()}
     for interface in interfaces.values():
-        if interface.role is InterfaceRole.PASSIVE:
+        if not interface.role.can_connect:
             continue
         groups = interface.group_ids or ()
         of_key_store = interface.of_kms and not hsm_group_ids.isdisjoint(groups)
@@ -499,6 +527,7 @@ def _summarize_access(
     if uncertainty and uncertainty.steps and not uncertainty.only_shows_details:  # that fix would open the path
         details = Command("net explain", cluster=SAME_CLUSTER, options={"--client": source.name})
         uncertainty = replace(uncertainty, fix=details, steps=())
+    is_range = source.kind is AccessSourceKind.RANGE
     kms_doubt = _kms_doubt(interfaces.get(source.name), groups)
     return AccessFound(
         source=source,
@@ -506,6 +535,7 @@ def _summarize_access(
         reaches=tuple(dict.fromkeys((pair.hsm, pair.port) for pair in certain_pairs or pairs)),
         group_ids=tuple(groups),
         why=kms_doubt or uncertainty,
+        holds_group=registered.group_with_hosts_in(snapshot, source.place) if is_range else "",
     )
 
 

@@ -217,6 +217,18 @@ _VERDICTS = {
 _RANK = {severity: rank for rank, severity in enumerate(NetSeverity)}
 
 
+class Invisible(StrEnum):
+    """What leaves a path unknown although all was read. No permission or repair ends it, so it raises no alarm."""
+
+    FIREWALL = "firewall"
+    POD_ADDRESS = "pod address"
+    """Whether a pod sends from its own address, which is blocked, or from its node's, which is not."""
+    NO_HOSTS = "no hosts"
+    """The security groups and addresses that the client's next hosts will have."""
+    UNUSED_PART = "partly unused"
+    """The same for a part of a range, whose other parts have hosts."""
+
+
 class Direction(StrEnum):
     """The packets that a finding concerns: the client's requests, the HSM's replies, or both."""
 
@@ -279,6 +291,8 @@ class NetFinding:
     account: str = ""
     region: str = ""
     """The region in which the fix must be run; like `account`, empty if unknown or irrelevant."""
+    invisible: Invisible | None = None
+    """Why the finding is unknown, if AWS can never show that."""
 
     def with_fix_of(self, cause: NetFinding) -> NetFinding:
         """Return this finding with the fix of the one that explains it."""
@@ -403,6 +417,11 @@ class PairResult:
             if finding.decides and not any(cause.blocks for cause in same_fix):
                 causes.append(finding)
         return causes
+
+    @property
+    def visible_verdict(self) -> NetVerdict:
+        """The verdict without the doubts about what AWS can never show."""
+        return verdict_of(finding for finding in self.findings if not finding.invisible)
 
     @property
     def primary(self) -> NetFinding | None:

@@ -36,7 +36,7 @@ def add_reason(accounts: Accounts, finding: NetFinding, client_place: str = "") 
         client_place: The id of the client's VPC, or of the gateway that the client is behind. It is tried last, and
             only if the client's security groups are what is unknown.
     """
-    if finding.code is FindingCode.CLIENT_NOT_FOUND:
+    if finding.code is FindingCode.CLIENT_NOT_FOUND and not finding.invisible:
         return _add_possible_accounts(accounts, finding)
     if finding.code not in _UNREAD:
         return finding

@@ -24,6 +24,13 @@ class InterfaceRole(Enum):
     """It only answers, or passes packets on with their sender's address."""
     GATEWAY = auto()
     """Others connect from its address."""
+    DETACHED = auto()
+    """It is attached to nothing, like those that EKS and Glue leave behind."""
+
+    @property
+    def can_connect(self) -> bool:
+        """Whether a connection can come from its address."""
+        return self not in (InterfaceRole.PASSIVE, InterfaceRole.DETACHED)
 
 
 _ROLES_BY_TYPE = {
@@ -52,9 +59,11 @@ _ROLES_BY_DESCRIPTION = {
 """How the descriptions begin of services that only answer or pass connections on, and have no type of their own."""
 _SERVICE_TYPES = ("aws_codestar_connections_managed", "iot_rules_managed", "quicksight")
 """Further types that only AWS can give an interface."""
-_COMPUTE_TYPES = ("branch", "trunk", "efa", "efa-only", "evs")
+_COMPUTE_TYPES = ("branch", "trunk", "efa", "efa-only", "evs", "agentic_ai")
 _COMPUTE_WORDS = re.compile(
-    r"(\b|aws|amazon)(ecs|eks|batch)(?![a-z])|k8s|fargate|lambda|codebuild|glue|sagemaker|app ?runner", re.IGNORECASE
+    r"(\b|aws|amazon)(ecs|eks|batch)(?![a-z])|k8s|fargate|lambda|codebuild|glue|sagemaker|app ?runner"
+    r"|workspaces|agentcore",
+    re.IGNORECASE,
 )
 """Finds the services that run a customer's code, in a type, a description or a requester. AWS documents few of these
 texts, so it is generous: a wrong match only makes an interface count."""
@@ -109,6 +118,8 @@ def service_description(row: Row) -> str:
 
 def role_of(row: Row) -> InterfaceRole:
     """Return the role of a row of DescribeNetworkInterfaces."""
+    if row.text("Status") == "available":  # a pod's own interface has no `Attachment` either, but is in use
+        return InterfaceRole.DETACHED
     description = service_description(row)
     if description == CLIENT_VPN_DESCRIPTION:
         return InterfaceRole.GATEWAY

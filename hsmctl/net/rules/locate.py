@@ -18,6 +18,7 @@ from hsmctl.net.rules.direct_connect import VirtualInterface
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
 from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, NetSeverity, aws_command, make_finding
 from hsmctl.net.rules.hidden_owners import unread_owner_finding
+from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.served_ranges import serves_other_part
 from hsmctl.net.rules.snapshot import Snapshot
@@ -92,7 +93,7 @@ def locate_client(snapshot: Snapshot, client: Client, family: int, hsm: Endpoint
         )
     if address is None:
         return Located(None, (*findings, _no_address_finding(client.name, family, interface.id)))
-    located = _locate_at_interface(snapshot, client.name, address, interface)
+    located = _locate_client_at(snapshot, client.name, address, interface)
     return Located(located.endpoint, (*findings, *located.findings))
 
 
@@ -124,7 +125,7 @@ def _locate_address(snapshot: Snapshot, client: Client, address: Address, family
         return Located(None, (_no_address_finding(client.name, family, client.name),))
     interfaces = _interfaces_with_address(snapshot, client, address, hsm)
     if len(interfaces) == 1:
-        return _locate_at_interface(snapshot, client.name, address, interfaces[0])
+        return _locate_client_at(snapshot, client.name, address, interfaces[0])
     vpc_ids = nearest_vpcs(snapshot, (subnet.vpc_id for subnet in snapshot.subnets_at(address)), client, address, hsm)
     subnets = [subnet for subnet in snapshot.subnets_at(address) if subnet.vpc_id in vpc_ids]
     if len(subnets) == 1 and not interfaces:
@@ -255,6 +256,21 @@ def _choose_interface(
     if sending_interface is not None and len(interfaces) > 1:
         findings.append(_several_interfaces_finding(client.name, sending_interface, interfaces))
     return sending_interface, tuple(findings)
+
+
+def _locate_client_at(snapshot: Snapshot, name: str, address: Address, interface: Interface) -> Located:
+    """Locate a client that names one interface, with a warning if that is attached to nothing."""
+    located = _locate_at_interface(snapshot, name, address, interface)
+    if interface.role is not InterfaceRole.DETACHED:
+        return located
+    finding = make_finding(
+        FindingCode.CLIENT_NOT_RUNNING,
+        Direction.FORWARD,
+        f"{interface.id} is attached to nothing; the path is checked as if a host had it.",
+        evidence=(interface.id,),
+        fix=aws_command("ec2", "describe-network-interfaces", "--network-interface-ids", interface.id),
+    )
+    return Located(located.endpoint, (finding, *located.findings))
 
 
 def _locate_at_interface(snapshot: Snapshot, name: str, address: Address, interface: Interface) -> Located:

@@ -2,6 +2,7 @@
 
 `explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members. The
 interface of an AWS service is one only if the client has no host; otherwise it is a *bystander*, which decides nothing.
+A detached interface counts only if the client is its address.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface
+from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
 from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.snapshot import Snapshot
 
@@ -36,6 +37,19 @@ def members_of_group(
     return _client_endpoints(snapshot, ((member, member.address(family)) for member in members))
 
 
+def is_known_empty(snapshot: Snapshot, group_id: str, hsm_interface_ids: Collection[str]) -> bool:
+    """Return whether a security group exists, all its interfaces were read, and none of them can connect."""
+    if group_id not in snapshot.groups or snapshot.accounts.hides_members(group_id):
+        return False
+    interfaces = (member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids)
+    return snapshot.has_all_interfaces_of(group_id) and not any(member.role.can_connect for member in interfaces)
+
+
+def is_fully_visible(snapshot: Snapshot, subnet: Subnet) -> bool:
+    """Return whether all of a subnet's interfaces were read. In a shared one, those of other accounts are hidden."""
+    return snapshot.has_all_interfaces_of(subnet.id) and not snapshot.is_shared(subnet.vpc_id)
+
+
 def members_by_part(
     snapshot: Snapshot, client: Client, cidr: Cidr, parts: Sequence[Cidr], hsm_interface_ids: Collection[str]
 ) -> dict[Cidr, list[Endpoint]]:
@@ -47,6 +61,7 @@ def members_by_part(
     if cidr == cidr.address.host:  # the client names this interface
         members = [other for other in in_range if other.group_ids != ()]
     else:
+        in_range = [other for other in in_range if other.role is not InterfaceRole.DETACHED]
         members = _hosts_or_services(in_range) or [other for other in in_range if other.of_client_vpn]
     service_subnet_ids: set[str] = set()
     if members:

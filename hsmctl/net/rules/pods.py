@@ -7,13 +7,16 @@ that is switched off, so `explain.py` checks the path for both addresses. Source
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.net.rules.endpoint import Endpoint, Interface
-from hsmctl.net.rules.finding import Direction, FindingCode, NetFinding, make_finding
+from hsmctl.net.rules.finding import Direction, FindingCode, Invisible, NetFinding, NetSeverity, make_finding
+from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.snapshot import Snapshot
 
 _SETTING = "AWS_VPC_K8S_CNI_EXTERNALSNAT"
+_PROBE = Command("net probe", cluster=SAME_CLUSTER)
 
 
 def may_use_node_address(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) -> bool:
@@ -27,6 +30,8 @@ def may_use_node_address(snapshot: Snapshot, client: Endpoint, hsm: Endpoint) ->
     """
     interface = client.interface
     if interface is None or client.address.family != 4 or client.vpc_id == hsm.vpc_id:
+        return False
+    if interface.role is InterfaceRole.DETACHED:  # it has no node
         return False
     if interface.of_pods:
         return True
@@ -56,7 +61,24 @@ def source_translated_finding(pod: Endpoint, node: Endpoint | None) -> NetFindin
         f"{pod.address} belongs to a pod: the HSM sees {address} of its node, which all pods there share,"
         f" unless {_SETTING} is true. AWS does not show that setting.",
         evidence=(pod.interface.id if pod.interface else pod.name,),
-        fix=Command("net probe", cluster=SAME_CLUSTER),
+        fix=_PROBE,
+    )
+
+
+def as_doubt_about_pod(finding: NetFinding) -> NetFinding:
+    """Return what blocks a pod's own address as a doubt, for a pod whose node is not blocked.
+
+    It has no fix, because that would open the HSMs to a range from which, by default, nothing is sent.
+    """
+    if not finding.blocks:
+        return finding
+    return replace(
+        finding,
+        severity=NetSeverity.UNKNOWN,
+        sentence=f"{finding.sentence} That matters only if {_SETTING} is true.",
+        fix=_PROBE,
+        steps=(),
+        invisible=Invisible.POD_ADDRESS,
     )
 
 

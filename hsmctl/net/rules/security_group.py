@@ -189,6 +189,18 @@ def _unknown_groups_finding(opening: Opening, group_ids: tuple[str, ...]) -> Net
     far = opening.far
     if far.interface is not None:
         return not_read_finding("NetworkInterfaces", f"the list of security groups of {far.name}", Direction.FORWARD)
+    if far.vacancy and far.subnet:
+        finding = make_finding(
+            FindingCode.CLIENT_NOT_FOUND,
+            Direction.FORWARD,
+            f"no host is in {far.name} ({far.subnet.id}) now, and the rules of {', '.join(group_ids)} allow"
+            f" tcp/{opening.port} only by security group.",
+            evidence=(*group_ids, far.subnet.id),
+            fix=aws_command(
+                "ec2", "describe-network-interfaces", "--filters", f"Name=subnet-id,Values={far.subnet.id}"
+            ),
+        )
+        return replace(finding, invisible=far.vacancy)
     return make_finding(
         FindingCode.PERMISSION_GAP,
         Direction.FORWARD,

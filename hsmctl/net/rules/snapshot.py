@@ -116,6 +116,10 @@ class Snapshot:
         """Return whether a resource may be missing from this section although it exists."""
         return section in self.incomplete
 
+    def has_all_interfaces_of(self, identifier: str) -> bool:
+        """Return whether the interfaces of a security group or subnet were requested, and all could be read."""
+        return identifier in self.listed and self.interfaces is not None and not self.is_incomplete("NetworkInterfaces")
+
     def is_shared(self, vpc_id: str) -> bool:
         """Return whether the VPC's owner is an account that was not read, which hides its gateways and peerings."""
         vpc = self.vpcs.get(vpc_id)

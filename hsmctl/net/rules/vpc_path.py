@@ -13,9 +13,10 @@ Connections to other VPCs and to sites have their own modules: `peering`, `trans
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import OUTAGES, Direction, HopKind, NetFinding, verdict_of
+from hsmctl.net.rules.finding import OUTAGES, Direction, HopKind, Invisible, NetFinding, verdict_of
 from hsmctl.net.rules.fix_trial import withhold_fix
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
@@ -432,11 +433,14 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
     assumed for a route target of an unknown kind.
     """
     identifier = path.steps[-1].id
-    path.add_findings(middlebox(identifier, route.kind, path.direction))
-    if route.kind is not TargetKind.OTHER:
-        path.limit_references(
-            GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the source address")
-        )
+    finding = middlebox(identifier, route.kind, path.direction)
+    if route.kind is TargetKind.OTHER:
+        path.add_findings(finding)
+        return
+    path.add_findings(replace(finding, invisible=Invisible.FIREWALL))
+    path.limit_references(
+        GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the source address")
+    )
 
 
 def _follow_core_network(path: PacketPath, _subnet: Subnet, route: Route) -> None:

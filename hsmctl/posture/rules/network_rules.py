@@ -66,7 +66,10 @@ def check_exposure(network: NetworkAccess, facts: ClusterFacts) -> Iterator[Post
     for gap in network.exposure.gaps:
         yield unknown(gap.sentence, about=gap.code)
     if facts.cluster.hsms and not network.exposure.opened and not network.exposure.gaps:
-        yield kept("security groups, ACLs and routes let only registered clients through")
+        says = "security groups, ACLs and routes let only registered clients through"
+        if empty_groups := network.exposure.empty_groups:
+            says += f", and the future hosts of {', '.join(empty_groups)}"
+        yield kept(says)
 
 
 @cluster_rule(

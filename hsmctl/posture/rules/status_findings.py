@@ -45,8 +45,10 @@ def _outcome(problem: Problem) -> PostureOutcome:
 
     The rule does not apply to a parked cluster, which has no HSMs on purpose, nor to the missing backup of a cluster
     that was just restored. Any other pending line, such as that of a new HSM, is unknown; otherwise the rule would pass
-    because of the other HSMs alone.
+    because of the other HSMs alone. A note is unknown too: an audit passes only what was seen.
     """
+    if problem.is_note:
+        return PostureOutcome.UNKNOWN
     is_just_restored = problem.topic is StatusTopic.BACKUP and problem.severity is StatusSeverity.PENDING
     if problem.cause is Cause.PARKED or (is_just_restored and problem.cause is Cause.MISSING):
         return PostureOutcome.NOT_APPLICABLE

@@ -20,7 +20,7 @@ from hsmctl.base.evidence import Grade
 from hsmctl.base.fix import Fix
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
-from hsmctl.base.text_format import age, and_more
+from hsmctl.base.text_format import age, and_more, list_names
 from hsmctl.cli.problem_text import MORE_IN_WIDE, ProblemText, problem_lines
 from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Case, MonitoringResult, Page, View
@@ -49,6 +49,8 @@ _UNREAD_SUBJECTS = {"health": "HSM health", "control": "key counts", "reach": "n
 
 
 def _finding_symbol(row: StatusFindingRow) -> Mark:
+    if row.cause == Cause.NOT_VISIBLE:
+        return Mark.UNPROVEN
     grade = None
     if row.grade:
         grade = Grade(row.grade)
@@ -65,8 +67,8 @@ def _all_findings(shown: StatusShown) -> list[_ClusterFinding]:
 
 
 def _is_noteworthy(finding: StatusFindingRow) -> bool:
-    """Return whether the default output shows a finding: it is not ok, or says that the cluster is parked."""
-    return finding.severity != StatusSeverity.OK or finding.cause == Cause.PARKED
+    """Return whether the default output shows a finding: a problem, a note, or that the cluster is parked."""
+    return finding.severity != StatusSeverity.OK or finding.cause in (Cause.PARKED, Cause.NOT_VISIBLE)
 
 
 def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
@@ -146,6 +148,8 @@ def _group_by_cause(cluster: ClusterStatusRow, *, wide: bool) -> list[list[Statu
         cause: Hashable = main_finding
         if main_finding.error:
             cause = main_finding.error
+        elif main_finding.cause == Cause.NOT_VISIBLE:
+            cause = (Cause.NOT_VISIBLE, main_finding.brief)
         elif _lacks_metrics(main_finding):
             cause = (Cause.NO_METRIC, main_finding.severity)
         elif _is_missing_key(main_finding) and not wide:
@@ -173,6 +177,8 @@ def _problem_text(findings: Sequence[StatusFindingRow], page: Page) -> ProblemTe
         *subjects, last = dict.fromkeys(_UNREAD_SUBJECTS.get(row.about or "", row.about or "") for row in findings)
         if subjects:
             says = f"{', '.join(subjects)} and {last} are unknown: {first.error}"
+    elif first.cause == Cause.NOT_VISIBLE and others:
+        notes.append(f"Likewise {list_names([other.about or '' for other in others])}.")
     elif _is_missing_key(first):
         notes.append(further_keys_note([other.about or "" for other in others if other.part_of is None]))
         notes += dict.fromkeys(f"Also, {other.says}." for other in others if other.part_of is not None)
@@ -254,7 +260,7 @@ def _topic_cell(topic: StatusTopic) -> Callable[[ClusterStatusRow], str]:
         worst = next((finding for finding in row.findings if finding.topic == topic), None)
         if worst is None:
             return "–"
-        if topic in (StatusTopic.REACH, StatusTopic.KMS) and worst.severity == StatusSeverity.OK:
+        if topic in (StatusTopic.REACH, StatusTopic.KMS) and not _is_noteworthy(worst):
             return _finding_symbol(worst).glyph
         return f"{_finding_symbol(worst).glyph} {worst.brief}"
 
@@ -324,6 +330,8 @@ def _monitoring_line(shown: StatusShown) -> str:
     line = shown.says
     if details:
         line += ": " + "; ".join(details)
+    if noted := [finding.about or "" for _, finding in _all_findings(shown) if finding.cause == Cause.NOT_VISIBLE]:
+        line += f". Cannot see all of the path from {list_names(list(dict.fromkeys(noted)))}"
     if shown.not_asked:
         line += ". " + shown.not_asked
     return line

@@ -23,7 +23,7 @@ from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import configure_command
-from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.finding import Invisible, NetFinding, NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -32,14 +32,29 @@ from hsmctl.status.rules.facts import ClientReach, Facts
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
+_NOTES = {
+    Invisible.FIREWALL: "the path from {client} runs through {firewall}, whose rules hsmctl cannot see",
+    Invisible.POD_ADDRESS: "the pods of {client} are allowed only with their nodes' addresses, the default of EKS",
+    Invisible.NO_HOSTS: "{client} has no hosts now, so its path was not checked",
+    Invisible.UNUSED_PART: "a part of the range of {client} has no hosts now, so that part was not checked",
+}
+
 
 def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
     """Yield a finding for each client: whether the AWS network configuration lets it reach the HSMs.
 
     A host in `reach.unassigned` reaches no HSM, and nothing says which cluster it serves; the suggestion is then to
-    check that first.
+    check that first. The notes come first, so that no passed check stands for the whole topic.
     """
+    notes = {
+        client: _path_note(client, cause, cause.invisible) for client, cause in reach.causes.items() if cause.invisible
+    }
+    for client, note in notes.items():
+        yield note
+        yield from _lost_link_problems(cluster_id, reach, client)
     for client, verdict_text in reach.verdicts.items():
+        if client in notes:
+            continue
         verdict = NetVerdict(verdict_text)
         says = f"{_path_sentence(reach, client, verdict)} according to the network configuration"
         finding = Problem(
@@ -56,9 +71,8 @@ def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             summary = f"{says}: {cause.sentence.removesuffix('.')}"
             path = replace(finding.path, code=cause.code, blocked_by=(cause.code, cause.fix_at))
             finding = replace(finding, says=f"{summary} ({cause.code})", summary=summary, path=path)
-        show_links = Fix(command=Command("net links", cluster=cluster_id, options={"--client": client}))
         if verdict is NetVerdict.DEGRADED and finding.path.code in LINK_FAULTS:
-            yield replace(finding, cause=Cause.LINK_DOWN, remedy=Remedy(fix=show_links))
+            yield replace(finding, cause=Cause.LINK_DOWN, remedy=Remedy(fix=_show_links(cluster_id, client)))
             continue
         if verdict is not NetVerdict.REACHABLE:
             finding = replace(
@@ -73,10 +87,29 @@ def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
             suggestion = Fix(command=check, says=f"see whether {client} serves another cluster")
             finding = replace(finding, remedy=replace(finding.remedy, suggestion=suggestion))
         yield finding
-        yield from _lost_link_problems(reach, client, show_links)
+        yield from _lost_link_problems(cluster_id, reach, client)
 
 
-def _lost_link_problems(reach: ClientReach, client: str, fix: Fix) -> Iterator[Problem]:
+def _path_note(client: str, doubt: NetFinding, invisible: Invisible) -> Problem:
+    """Return the note about a path on which nothing visible is wrong."""
+    return Problem(
+        topic=StatusTopic.REACH,
+        severity=StatusSeverity.OK,
+        cause=Cause.NOT_VISIBLE,
+        brief=invisible,
+        says=_NOTES[invisible].format(client=client, firewall=doubt.fix_at),
+        about=client,
+        client=client,
+        path=PathFault(code=doubt.code),
+        grade=None,
+    )
+
+
+def _show_links(cluster_id: str, client: str) -> Fix:
+    return Fix(command=Command("net links", cluster=cluster_id, options={"--client": client}))
+
+
+def _lost_link_problems(cluster_id: str, reach: ClientReach, client: str) -> Iterator[Problem]:
     """Yield a warning if a client has lost one of its redundant links, such as a VPN tunnel.
 
     This is for paths whose verdict has another cause, such as a firewall, and so does not mention the link.
@@ -94,7 +127,7 @@ def _lost_link_problems(reach: ClientReach, client: str, fix: Fix) -> Iterator[P
             says=f"{len(names)} of the {len(links)} links of {client} {state_text}: {list_names(names)}",
             about=f"links {client}",
             client=client,
-            remedy=Remedy(fix=fix),
+            remedy=Remedy(fix=_show_links(cluster_id, client)),
         )
 
 

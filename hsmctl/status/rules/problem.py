@@ -82,6 +82,8 @@ class Cause(StrEnum):
     """Nothing is wrong, because the cluster does not use the feature."""
     PARKED = "parked"
     """The cluster has no HSMs on purpose, and its keys are in a backup."""
+    NOT_VISIBLE = "not-visible"
+    """Nothing is known to be wrong, but a part of a path can never be seen, such as the rules of a firewall."""
     RESTORE_TEST = "restore-test"
     """The cluster is the temporary one of a restore test."""
     UNREAD = "unread"
@@ -238,7 +240,12 @@ class Problem:
     @property
     def mark(self) -> Mark:
         """Return the problem's sign in tables and screens."""
-        return self.severity.graded_mark(self.grade)
+        return Mark.UNPROVEN if self.is_note else self.severity.graded_mark(self.grade)
+
+    @property
+    def is_note(self) -> bool:
+        """Return whether it is neither a problem nor a pass: it raises no alarm, and gets no tick."""
+        return self.cause is Cause.NOT_VISIBLE
 
     @property
     def is_unread_region(self) -> bool:

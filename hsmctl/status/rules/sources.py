@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hsmctl.base.evidence import Failed, Ok
-from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.finding import Invisible, NetVerdict
 from hsmctl.net.rules.links import LinkState
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.status.rules.facts import Facts
@@ -139,6 +139,9 @@ def _unseen_subjects(facts: Facts, findings: Sequence[Problem]) -> Iterator[tupl
         subjects = (problem.finding.subject for problem in facts.open_problems)
         yield from ((StatusTopic.REACH, " ".join(subject)) for subject in subjects if subject.topic is Topic.ADDRESSES)
     if isinstance(facts.reach, Ok):
+        causes = facts.reach.value.causes
+        # Workers that stop because they are blocked have mended nothing.
+        yield from ((StatusTopic.REACH, client) for client in causes if causes[client].invisible is Invisible.NO_HOSTS)
         for client, verdict in facts.reach.value.verdicts.items():
             states = {link.state for link in facts.reach.value.link_states.get(client, ())}
             if LinkState.UNKNOWN in states or (verdict == NetVerdict.UNKNOWN and not states):

@@ -206,7 +206,7 @@ def _area_mark(cluster: Cluster, fleet: FleetState, screen: str, topic: StatusTo
         return min(marks, key=rank, default=waiting_mark(fleet))
     if finding := status.worst_finding(topic):
         marks.append(finding.mark)
-    if topic is StatusTopic.REACH and status.facts and all(mark.tone is Tone.GOOD for mark in marks):
+    if topic is StatusTopic.REACH and status.facts and all(mark.tone in (Tone.GOOD, Tone.MUTED) for mark in marks):
         marks += (probe.verdict.mark for probe in failed_probes(status.facts))
     if topic is StatusTopic.USERS and cluster.cluster_id in fleet.old_checks:
         marks.append(Mark.UNPROVEN)

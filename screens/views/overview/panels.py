@@ -78,6 +78,7 @@ def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> 
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
     # The problems are sorted worst first, so in reverse the worst of each client is stored last.
     worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_client_problem(problem)}
+    notes = {finding.client: finding for finding in status.findings if finding.is_note}
     links = reach.links if reach else {}
     failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}
     rows = []
@@ -88,6 +89,9 @@ def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> 
         else:
             state = _STATE_BY_CAUSE.get(worst_problems[name].cause, worst_problems[name].brief)
         test_mark = NO_FINDING
+        if problem is None and name in notes:
+            test_mark = notes[name].mark
+            state = notes[name].brief
         if problem is None and name in failed_tests:  # the problem is that of the HSM
             test_mark = failed_tests[name].verdict.mark
             state = "test failed"

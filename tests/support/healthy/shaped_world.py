@@ -11,6 +11,7 @@ from support.aws.memory_aws import FakePlane
 from support.cluster import plan_world
 from support.command_run import Ran, hsmctl
 from support.healthy.shapes import PASSWORD, Shape
+from support.healthy.workers import WORKERS
 from support.host.memory_clients import MemoryCluster, MemoryConsoles, Stored
 from support.initialization import certificates
 from support.net.network_cases import PORTS, near
@@ -144,6 +145,9 @@ class ShapedWorld(World):
             self._add_host(name, self.contents)
         for name in shape.hosts_without_login:
             self._add_host(name, None)
+        if shape.workers:
+            source = WORKERS[shape.workers](self.network.snapshot, self._group)
+            self._hosts += ["[[context.prod.clients]]", 'name = "workers"', f'source = "{source}"']
 
     def _add_neighbors(self) -> None:
         if self.shape.second_password:

@@ -34,6 +34,8 @@ class Shape:
     hosts: tuple[str, ...] = ("app1",)
     """The client hosts that hsmctl can log in to."""
     hosts_without_login: tuple[str, ...] = ()
+    workers: str = ""
+    """A further client, of whose path AWS can never show all: a key of `WORKERS`."""
     stopped_host: str = ""
     second_password: str = ""
     """That of the crypto user on a second cluster; empty if there is none."""
@@ -86,6 +88,9 @@ CHANGES = {
     "imported-key": {"has_imported_key": True},
     "no-host": {"hosts": ()},
     "hosts-without-login": {"hosts_without_login": ("web1", "web2")},
+    "firewall": {"workers": "firewall"},
+    "group-at-zero": {"workers": "group-at-zero"},
+    "eks-with-leak": {"workers": "eks-with-leak"},
     "local": {"hosts": ("local",)},
     "stopped-host": {"hosts": ("app1", "app2"), "stopped_host": "app1"},
     "second-cluster": {"second_password": PASSWORD},

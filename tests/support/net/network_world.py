@@ -128,7 +128,7 @@ class SnapshotNetwork:
             return {row[side]["Region"] for side in ("RequesterVpcInfo", "AccepterVpcInfo")}
         if kind is NetworkKind.SECURITY_GROUPS:
             group, interfaces = {"GroupId": row["GroupId"]}, self._rows(NetworkKind.INTERFACES)
-            return {regions[each["VpcId"]] for each in interfaces if group in each["Groups"]}
+            return {regions[each["VpcId"]] for each in interfaces if group in each["Groups"]} or {REGION}
         return {regions.get(row.get("VpcId", ""), REGION)}
 
 

@@ -1,0 +1,162 @@
+"""Detached interfaces, groups and subnets without hosts, and pods that leave through their node."""
+
+import pytest
+from support.net.collected_networks import answers, collect
+from support.net.connectivity import codes, deciding, row, scenario
+from support.net.net_cli import data_of, net, world_of
+from support.net.network_rows import allowed, group, interface, subnet
+from support.net.network_world import SnapshotNetwork
+
+from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.net.rules.finding import FindingCode, Invisible
+
+DETACHED = {"Status": "available"}
+SOURCES = ("sg-task", "subnet-tasks", "10.1.12.0/24")
+
+
+def check(document, source):
+    return answers(collect(document, SnapshotNetwork(document["snapshot"]), source).document)[0]
+
+
+def doubts(pair):
+    return {finding.invisible for finding in pair.findings if finding.decides}
+
+
+def admit_only(document, **peers):
+    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"] = [allowed(**peers)]
+
+
+def without_tasks(*interfaces, name="peering"):
+    """Two empty subnets in the client's VPC, and these interfaces; the cluster admits the group of the tasks."""
+    document = scenario(name)
+    snapshot = document["snapshot"]
+    for subnet_id, cidr in {"subnet-tasks": "10.1.12.0/24", "subnet-spare": "10.1.13.0/24"}.items():
+        snapshot["Subnets"].append(subnet(subnet_id, "vpc-c", cidr))
+        row(document, "NetworkAcls", "acl-c")["Associations"].append({"SubnetId": subnet_id})
+    snapshot["SecurityGroups"].append(group("sg-task"))
+    snapshot["NetworkInterfaces"] += interfaces
+    admit_only(document, groups=["sg-task"])
+    return document
+
+
+def task(host=5, group_id="sg-task"):
+    return interface(f"eni-t{host}", "subnet-tasks", f"10.1.12.{host}", group_id)
+
+
+@pytest.mark.parametrize("source", SOURCES[1:])
+def test_a_detached_interface_with_another_group_decides_nothing(source):
+    assert check(without_tasks(task(), task(6, "sg-c") | DETACHED), source).verdict == "reachable"
+
+
+def test_an_interface_in_use_without_an_attachment_is_a_host():
+    branch = task(6, "sg-c") | {"Status": "in-use", "InterfaceType": "branch"}
+    assert check(without_tasks(task(), branch), "subnet-tasks").verdict == "blocked"
+
+
+@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("left", [(), (task() | DETACHED,)], ids=["empty", "detached"])
+def test_a_source_without_hosts_is_unknown_and_says_so(source, left):
+    pair = check(without_tasks(*left), source)
+    assert pair.verdict == "unknown"
+    assert deciding(pair) == {FindingCode.CLIENT_NOT_FOUND}
+    assert doubts(pair) == {Invisible.NO_HOSTS}
+
+
+def test_an_empty_subnet_beside_hosts_is_an_unused_part():
+    assert doubts(check(without_tasks(task()), "10.1.12.0/23")) == {Invisible.UNUSED_PART}
+
+
+def test_a_detached_interface_does_not_hide_the_block_of_its_empty_subnet():
+    document = without_tasks(task(), interface("eni-left", "subnet-spare", "10.1.13.5", "sg-task") | DETACHED)
+    admit_only(document, cidrs=["10.1.12.0/24"])
+    assert check(document, "10.1.12.0/23").verdict == "blocked"
+
+
+@pytest.mark.parametrize("source", ["10.1.12.5", "10.1.12.5/32", "sg-gone", "subnet-gone"])
+def test_a_client_that_is_gone_is_an_ordinary_doubt(source):
+    assert doubts(check(without_tasks(), source)) == {None}
+
+
+def test_a_group_whose_hosts_lack_an_address_of_the_family_is_an_ordinary_doubt():
+    document = without_tasks(task())
+    collection = collect(document, SnapshotNetwork(document["snapshot"]), "sg-task", families=(6,))
+    assert doubts(answers(collection.document)[0]) == {None}
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_a_damaged_list_of_interfaces_proves_no_emptiness(source):
+    document = without_tasks()
+    collected = collect(document, SnapshotNetwork(document["snapshot"]), source).document
+    collected["snapshot"]["NetworkInterfaces"].append({"SubnetId": "subnet-tasks"})
+    assert doubts(answers(collected)[0]) == {None}
+
+
+def test_a_subnet_that_another_account_shares_may_have_hidden_hosts():
+    document = without_tasks()
+    row(document, "Vpcs", "vpc-c")["OwnerId"] = "444455556666"
+    assert doubts(check(document, "subnet-tasks")) == {None}
+
+
+@pytest.mark.parametrize("source", ["eni-t5", "10.1.12.5"])
+def test_a_client_that_names_a_detached_interface_is_warned_of(source):
+    pair = check(without_tasks(task() | DETACHED | {"Description": "aws-K8S-i-gone"}), source)
+    assert pair.verdict == "reachable"
+    assert codes(pair) == {FindingCode.CLIENT_NOT_RUNNING}
+
+
+def with_pods():
+    """eni-c is a node with pods in subnet-tasks; the cluster admits only the nodes' subnet."""
+    pods = task() | {"Attachment": {"InstanceId": "i-node", "DeviceIndex": 1}, "Description": "aws-K8S-i-node"}
+    document = without_tasks(pods)
+    row(document, "NetworkInterfaces", "eni-c")["Attachment"] = {"InstanceId": "i-node", "DeviceIndex": 0}
+    admit_only(document, cidrs=["10.1.11.0/24"])
+    return document
+
+
+@pytest.mark.parametrize("source", [*SOURCES, "10.1.12.5", "10.1.12.0/23"])
+def test_pods_that_leave_through_a_working_node_get_no_fix(source):
+    pair = check(with_pods(), source)
+    assert pair.verdict == "unknown"
+    assert doubts(pair) == {Invisible.POD_ADDRESS}
+    assert [finding for finding in pair.findings if finding.steps or "The fix" in finding.sentence] == []
+
+
+def test_pods_whose_node_is_blocked_get_the_fix_for_the_node():
+    document = with_pods()
+    admit_only(document, cidrs=["10.1.12.0/24"])
+    pair = check(document, "subnet-tasks")
+    assert doubts(pair) == {None}
+    assert "CidrIp=10.1.11.0/24" in pair.primary.fix
+
+
+@pytest.mark.parametrize(
+    "signs",
+    [{"InterfaceType": "agentic_ai"}, {"Description": "Created By Amazon Workspaces for AWS Account ID 111122223333"}],
+)
+def test_workspaces_and_agents_are_hosts(signs):
+    managed = task(6, "sg-c") | {"RequesterManaged": True, "Description": ""} | signs
+    assert check(without_tasks(task(), managed), "subnet-tasks").verdict == "blocked"
+
+
+@pytest.mark.parametrize("left", [(), (task() | DETACHED,)], ids=["empty", "detached"])
+def test_exposure_names_an_admitted_group_without_hosts(left):
+    exposure = data_of(without_tasks(*left), "exposure", "eni-c")
+    assert exposure["verdict"] == "closed"
+    assert exposure["says"] == "no unregistered host can reach the HSMs now, but they admit sg-task"
+
+
+@pytest.mark.parametrize(("tasks", "client"), [((), "sg-task"), ((task(),), "subnet-tasks")])
+def test_exposure_does_not_name_a_group_that_is_registered_or_has_hosts(tasks, client):
+    document = without_tasks(*tasks)
+    admit_only(document, groups=["sg-task", "sg-hsm"])
+    assert data_of(document, "exposure", client)["empty_groups"] == []
+
+
+def test_exposure_says_how_to_accept_the_subnet_that_the_fix_for_a_group_admits(tmp_path):
+    document = without_tasks(task(), name="transit")
+    admit_only(document, cidrs=["10.1.12.0/24"])
+    clients = (ClientEntry(name="tasks", source="sg-task"),)
+    out = net(world_of(document), tmp_path, "exposure", clients=clients).out
+    assert "subnet-tasks has hosts of the client sg-task" in out
+    assert "clients.NAME.source subnet-tasks" in out
+    assert data_of(document, "exposure", "sg-task", "subnet-tasks")["verdict"] == "closed"
