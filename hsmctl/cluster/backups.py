@@ -17,6 +17,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
+from hsmctl.cluster.io.drill_manifest import has_manifest_of
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.rules.backup import (
     CAN_BE_DELETED,
@@ -35,7 +36,14 @@ from hsmctl.cluster.rules.backup import (
     with_drills,
     with_parking,
 )
-from hsmctl.cluster.rules.past_drills import PastDrill, last_drill_if_failed, past_drills, without_failed_backups
+from hsmctl.cluster.rules.past_drills import (
+    DRILL_RECORD_KIND,
+    PastDrill,
+    failure_of_backup,
+    past_drills,
+    unresolved_failure,
+    without_failed_backups,
+)
 from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 
@@ -137,7 +145,17 @@ class Backups(Service):
 
     def drills(self) -> tuple[PastDrill, ...]:
         """Return the drills of all clusters that passed or failed, newest first."""
-        return past_drills(self.journal.summary().records)
+        summary = self.journal.summary()
+        drills = past_drills(summary.records)
+        if all(drill.passed for drill in drills):
+            return drills
+        # Only the whole records say what failed and what was checked, and they take longer to read.
+        drills = past_drills(summary.records_of(DRILL_RECORD_KIND))
+        unresolved = [unresolved_failure(cluster_id, drills) for cluster_id in {drill.cluster_id for drill in drills}]
+        return tuple(
+            replace(drill, is_manifest_here=has_manifest_of(drill)) if drill in unresolved else drill
+            for drill in drills
+        )
 
     def usable_backups(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
         """Return the backups of a cluster or of the region, except those that failed a drill."""
@@ -150,7 +168,7 @@ class Backups(Service):
     def failed_drill_warnings(self, *backups: Backup) -> tuple[str, ...]:
         """Return a warning for each of these backups that failed a drill."""
         drills = self.drills()
-        failed_drills = [last_drill_if_failed(backup, drills) for backup in backups]
+        failed_drills = [failure_of_backup(backup, drills) for backup in backups]
         return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
 
     def plan_copy(self, backup: Backup, region: str) -> Plan:

@@ -32,7 +32,7 @@ from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.rules.backup import shared_with
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.cluster.rules.log_search import FAILED_LOGINS
-from hsmctl.cluster.rules.past_drills import last_drill_if_failed
+from hsmctl.cluster.rules.past_drills import failure_of_backup
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.host.rules.user import HsmUser
@@ -374,7 +374,7 @@ class PostureChecks(Service):
             else:
                 unread[region] = str(outcome.error)
         drills = self.use(Backups).drills()
-        failed = tuple(backup for backup in copies if last_drill_if_failed(backup, drills))
+        failed = tuple(backup for backup in copies if failure_of_backup(backup, drills))
         return BackupCopies(
             copies=tuple(copies), unread=unread, regions=tuple(read_regions), denied=tuple(denied), failed=failed
         )

@@ -40,7 +40,13 @@ from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, RETENTION_DAYS, ClusterSubnet
-from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
+from hsmctl.cluster.rules.past_drills import (
+    DRILL_RECORD_KIND,
+    DrillFaults,
+    PastDrill,
+    rechecked_failures,
+    unresolved_failure,
+)
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
@@ -53,11 +59,13 @@ from hsmctl.recovery.rules.drill import (
     DrillNotPassed,
     DrillResult,
     DrillVerdict,
+    RestoredContents,
     drill_results,
     judge_drill,
     origin,
     ready_backups,
 )
+from hsmctl.recovery.rules.drill_coverage import drill_coverage, drill_faults
 from hsmctl.recovery.rules.drill_steps import (
     REMOVAL,
     ComparisonInputs,
@@ -70,6 +78,7 @@ from hsmctl.recovery.rules.drill_steps import (
 )
 from hsmctl.recovery.rules.finding import MORE_QUOTA
 from hsmctl.recovery.rules.interim import InterimEvidence
+from hsmctl.recovery.rules.manifest import Manifest
 from hsmctl.status.rules.drill_leftovers import NOUN, SOURCE_TAG, TAG, TEMPORARY, DrillLeftover, find_leftovers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
 
@@ -333,6 +342,12 @@ class Drills(Service):
             )
         return result
 
+    def remaining_failure(self, result: DrillResult) -> PastDrill | None:
+        """Return the cluster's failed drill that is still unresolved although this one has passed, or None."""
+        if result.verdict is not DrillVerdict.PASSED:
+            return None
+        return unresolved_failure(result.cluster_id, self.use(Backups).drills())
+
     def _read_result(self, step: Step) -> DrillResult | None:
         return drill_results(self.journal.summary().records_of(DRILL_RECORD_KIND)).get(
             DrillInputs.of(step.inputs).drill
@@ -358,15 +373,15 @@ class Drills(Service):
         """Compare the temporary cluster with the manifest, and record the result, even an error, in the journal."""
         result = _initial_result(step, earlier_results["cluster_id"], self.clock.now())
         try:
-            result = (
-                _early_end_result(result, earlier_results)
+            record = (
+                _early_end_record(result, earlier_results)
                 if "problem" in earlier_results
                 else (yield from self._read_and_judge(step, result))
             )
         except HsmctlError as error:
-            result = replace(result, says=str(error), fix=error.hint)
-        self.journal.append(DRILL_RECORD_KIND, {"cluster": result.cluster_id, "what": str(result), "result": result})
-        return {"result": str(result)}
+            record = _record(replace(result, says=str(error), fix=error.hint))
+        self.journal.append(DRILL_RECORD_KIND, record)
+        return {"result": str(record["result"])}
 
     def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
         """Yield the passwords of the source cluster's crypto users that are not stored and must be prompted for."""
@@ -381,8 +396,8 @@ class Drills(Service):
             return {"result": str(result)}
         return None
 
-    def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[DrillResult]:
-        """Read the temporary cluster, compare it with the manifest, and return the result with its verdict.
+    def _read_and_judge(self, step: Step, base: DrillResult) -> Wait[dict[str, object]]:
+        """Read the temporary cluster, compare it with the manifest, and return the record with the verdict.
 
         The manifest and the backup were taken at different times, so a difference may be a real change in the source
         cluster and no fault of the backup. If there are differences, the source's audit logs and current contents are
@@ -403,14 +418,25 @@ class Drills(Service):
         if manifest.hidden_keys and not restored.unread:
             restored = replace(restored, count=(yield from self._wait_for_key_count(cluster)))
         result = judge_drill(base, manifest, restored, InterimEvidence())
-        if not result.differences:
-            return result
-        yield "looking for changes between the manifest and the backup"
-        references = [difference.reference for difference in result.differences]
-        evidence = self.use(DrillReader).read_interim(
-            client.host, manifest, base.backup_at, restored.unread.keys(), references
-        )
-        return judge_drill(base, manifest, restored, evidence)
+        if result.differences:
+            yield "looking for changes between the manifest and the backup"
+            references = [difference.reference for difference in result.differences]
+            evidence = self.use(DrillReader).read_interim(
+                client.host, manifest, base.backup_at, restored.unread.keys(), references
+            )
+            result = judge_drill(base, manifest, restored, evidence)
+        return self._comparison_record(result, manifest, restored)
+
+    def _comparison_record(
+        self, result: DrillResult, manifest: Manifest, restored: RestoredContents
+    ) -> dict[str, object]:
+        """Return the record of a comparison, with what has failed, or with the failures that it has checked again."""
+        if result.verdict is DrillVerdict.FAILED:
+            return _record(result, faults=drill_faults(result, manifest))
+        if result.verdict is DrillVerdict.UNKNOWN:
+            return _record(result)
+        coverage = drill_coverage(result, manifest, restored)
+        return _record(result, rechecked=rechecked_failures(result.cluster_id, coverage, self.use(Backups).drills()))
 
     def _wait_for_key_count(self, cluster: Cluster) -> Wait[int | None]:
         """Return CloudWatch's count of the cluster's token keys; None if it does not arrive."""
@@ -540,9 +566,15 @@ def _initial_result(step: Step, temporary_cluster: str, now: datetime) -> DrillR
     )
 
 
-def _early_end_result(base: DrillResult, earlier_results: StepResults) -> DrillResult:
-    """Return the result of a drill in which a step failed before the temporary cluster could be read."""
+def _record(result: DrillResult, **beside_result: object) -> dict[str, object]:
+    """Return the fields of a drill's record in the journal."""
+    return {"cluster": result.cluster_id, "what": str(result), "result": result, **beside_result}
+
+
+def _early_end_record(base: DrillResult, earlier_results: StepResults) -> dict[str, object]:
+    """Return the record of a drill in which a step failed before the temporary cluster could be read."""
     if "restored" not in earlier_results:
-        return replace(base, says=earlier_results["problem"], fix=earlier_results["fix"])
+        return _record(replace(base, says=earlier_results["problem"], fix=earlier_results["fix"]))
     says = f"AWS could not restore an HSM from it: {earlier_results['problem']}"
-    return replace(base, verdict=DrillVerdict.FAILED, says=says, notes=(_UNRESTORABLE_NOTE,))
+    failed = replace(base, verdict=DrillVerdict.FAILED, says=says, notes=(_UNRESTORABLE_NOTE,))
+    return _record(failed, faults=DrillFaults())

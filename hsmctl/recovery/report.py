@@ -19,7 +19,14 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.parked import ParkedClusters
-from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND, PastDrill, unresolved_failure, without_failed_backups
+from hsmctl.cluster.rules.backup import newest_ready
+from hsmctl.cluster.rules.past_drills import (
+    DRILL_RECORD_KIND,
+    PastDrill,
+    next_drill,
+    unresolved_failure,
+    without_failed_backups,
+)
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
@@ -139,7 +146,9 @@ class RecoveryReports(Service):
         yield proof.judge_manifest_age(
             cluster_id, max(self.use(Manifests).stored_files(cluster_id), default=None), now, max_age
         )
-        yield from proof.judge_unsuccessful_drills(drills, unresolved_failure(cluster_id, past_drills), now)
+        failed = unresolved_failure(cluster_id, past_drills)
+        fix = next_drill(failed, newest_ready(backups, cluster_id), cluster.region) if failed else ""
+        yield from proof.judge_unsuccessful_drills(drills, failed, fix, now)
         yield proof.judge_proof_age(cluster_id, proof.newest_proof(drills), now, max_age)
 
     def _standby_findings(

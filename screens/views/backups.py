@@ -22,7 +22,8 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, instant, join_first_names
-from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.rules.past_drills import PastDrill, failure_of_backup, unresolved_failure
 from hsmctl.connection import Connection
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.posture.rules.facts import BackupCopies
@@ -153,7 +154,7 @@ class BackupsScreen(ClusterBaseScreen):
 
     async def _read_backups(self) -> Sequence[Backup]:
         """Read the cluster's restore tests from the journal, then return its backups from AWS."""
-        drills = await call(lambda: past_drills(self.session.connection.journal.summary().records))
+        drills = await call(lambda: self.session.connection.use(Backups).drills())
         self._drills = [drill for drill in drills if drill.cluster_id == self.cluster.cluster_id]
         backups = await self.session.backups(self.cluster)
         self._read_copies()
@@ -222,8 +223,7 @@ class BackupsScreen(ClusterBaseScreen):
     def _drill_status(self) -> tuple[Mark, str]:
         """Return a mark and a phrase for the restore tests.
 
-        A failed test decides until the same backup or a newer one has passed. Otherwise the newest pass is shown, as a
-        warning if it is older than `PROOF_AGE`.
+        An unresolved failure decides. Otherwise the newest pass is shown, as a warning if it is older than `PROOF_AGE`.
         """
         now = self.session.connection.clock.now()
         failed = unresolved_failure(self.cluster.cluster_id, self._drills)
@@ -319,7 +319,8 @@ class BackupsScreen(ClusterBaseScreen):
             return sign(mark), (f" {backup.backup_id}", TextRole.PLAIN)
 
         def test_result(backup: Backup) -> str:
-            return next(map(_result, self._drills_of(backup)), "")
+            failures = (failure_of_backup(tested, self._drills) for tested in (backup, *self._copies_of(backup)))
+            return next(map(_result, (*filter(None, failures), *self._drills_of(backup))), "")
 
         def copy_regions(backup: Backup) -> str:
             return " ".join(map(_region, self._copies_of(backup)))

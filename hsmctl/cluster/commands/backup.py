@@ -76,6 +76,18 @@ class BackupInspected:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class DrillRow:
+    """A restore test: `backup_at` is when the backup was made, and `at` is when the test ran."""
+
+    cluster_id: str
+    backup_id: str
+    backup_at: datetime
+    at: datetime
+    passed: bool
+    says: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FreshnessRow:
     """A cluster's newest READY backup."""
 
@@ -86,8 +98,8 @@ class FreshnessRow:
     backup_id: str | None
     created: datetime | None
     age_seconds: int | None
-    failed_drill: PastDrill | None
-    """A failed restore drill, until the same backup or a newer one passes."""
+    failed_drill: DrillRow | None
+    """A failed restore drill, until the same backup or a newer one passes a test of what failed."""
 
 
 def backup_row(backup: Backup) -> BackupRow:
@@ -136,7 +148,18 @@ def freshness_row(backup_age: BackupAge) -> FreshnessRow:
         backup_id=newest.backup_id if newest else None,
         created=newest.created if newest else None,
         age_seconds=age_seconds,
-        failed_drill=backup_age.failed_drill,
+        failed_drill=_drill_row(backup_age.failed_drill) if backup_age.failed_drill else None,
+    )
+
+
+def _drill_row(drill: PastDrill) -> DrillRow:
+    return DrillRow(
+        cluster_id=drill.cluster_id,
+        backup_id=drill.backup_id,
+        backup_at=drill.backup_at,
+        at=drill.at,
+        passed=drill.passed,
+        says=drill.says,
     )
 
 
@@ -318,7 +341,7 @@ def check_backups(session: Session, cluster: str | None, max_age: float) -> int:
         if backup_age.parking and backup_age.parking.risk:
             warnings.append(backup_age.parking.warning)
         if drill := backup_age.failed_drill:
-            warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest) + ")")
+            warnings.append(f"{drill} (" + next_drill(drill, backup_age.newest, connection.account.region) + ")")
     rows = tuple(map(freshness_row, backup_ages))
     view = CHECK
     if not rows:

@@ -104,7 +104,11 @@ def _run_and_show_result(session: Session, plan: Plan, events: Iterator[Event]) 
     with suppress(DrillNotPassed):
         run_with_progress(session, events)
     result = session.connection.use(Drills).result(plan.steps[0])
-    return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code)
+    warnings: tuple[str, ...] = ()
+    if failed := session.connection.use(Drills).remaining_failure(result):
+        report = Command("recovery report", cluster=result.cluster_id)
+        warnings = (f"this test does not end an earlier failure: {failed} (" + report + ")",)
+    return session.show(DRILL, result, region=plan.region, code=result.verdict.exit_code, warnings=warnings)
 
 
 def _result_lines(result: DrillResult, page: Page) -> Iterator[str]:

@@ -25,7 +25,9 @@ from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.recovery.rules.interim import Blame, Interim, InterimEvidence
 from hsmctl.recovery.rules.manifest import USER, BackupDifference, Manifest, ManifestEntry, Mismatch, differences
 
-_MOST_DIFFERENCES = 1_000
+MOST_DIFFERENCES = 1_000
+COUNTED_KEYS = "keys"
+"""The `kind` of the difference in the number of hidden keys."""
 
 
 class DrillVerdict(Scale):
@@ -114,7 +116,7 @@ def judge_drill(
         and (restored_hidden := max(0, restored.count - len(restored.keys))) < manifest.hidden_keys
     ):
         says = f"{restored_hidden:,} in the backup, {manifest.hidden_keys:,} in the manifest (from key counts)"
-        difference = BackupDifference(mismatch=Mismatch.MISSING, kind="keys", name="of other users", says=says)
+        difference = BackupDifference(mismatch=Mismatch.MISSING, kind=COUNTED_KEYS, name="of other users", says=says)
         by_blame[interim.blame_count(manifest.hidden_keys - restored_hidden)].append(difference)
     # These did not exist when the backup was taken, so it is no fault that such a user cannot log in.
     absent = [change for change in by_blame[Blame.CHANGE] if change.mismatch is not Mismatch.ATTRIBUTES]
@@ -148,7 +150,7 @@ def _add_differences(base: DrillResult, reported: Sequence[BackupDifference]) ->
     says = str(reported[0])
     if len(reported) > 1:
         says += f", and {pluralize(len(reported) - 1, 'more difference')}"
-    return replace(base, says=says, differences=tuple(reported[:_MOST_DIFFERENCES]))
+    return replace(base, says=says, differences=tuple(reported[:MOST_DIFFERENCES]))
 
 
 def _judge_without_differences(

@@ -130,18 +130,18 @@ def judge_proof_age(cluster_id: str, proof: DrillResult | None, now: datetime, m
 
 
 def judge_unsuccessful_drills(
-    drills: Sequence[DrillResult], failed: PastDrill | None, now: datetime
+    drills: Sequence[DrillResult], failed: PastDrill | None, fix: str, now: datetime
 ) -> Iterator[RecoveryFinding]:
     """Yield a finding for an unresolved failed drill, and one if the latest drill had no verdict.
 
     Args:
         drills: The cluster's drills, newest first.
         failed: The failed drill that still counts against the cluster; None if there is none.
+        fix: The steps that resolve that failure.
     """
     for drill in drills:
         if failed and (drill.verdict, drill.backup_id, drill.at) == (DrillVerdict.FAILED, failed.backup_id, failed.at):
             names = tuple(map(str, drill.differences))
-            fix = "after the next backup: " + Command("backup drill", cluster=drill.cluster_id)
             yield RecoveryFinding("failed drill", BAD, f"{age(now, drill.at)} ago, {drill}", fix, names)
             break
     if drills and (last := drills[0]).verdict is DrillVerdict.UNKNOWN:

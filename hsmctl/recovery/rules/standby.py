@@ -16,7 +16,7 @@ from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.settings.hints import INSTANCE, NAME, set_client
 from hsmctl.base.text_format import age, list_names, pluralize
-from hsmctl.cluster.rules.past_drills import PastDrill, last_drill_if_failed
+from hsmctl.cluster.rules.past_drills import PastDrill, failure_of_backup
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.posture.rules.backup_rules import OLDEST_COPY
 from hsmctl.recovery.rules.capacity import RegionQuotas
@@ -107,7 +107,7 @@ def judge_copy(region: StandbyRegion, backup: str, drills: Sequence[PastDrill], 
     if copy is None:
         return RecoveryFinding(_COPY_TOPIC, WARN if region.clone else BAD, f"none in {region.name}", fix)
     says = f"{copy.backup_id} in {region.name} contains the keys as of {age(now, copy.created)} ago"
-    if last_drill_if_failed(copy, drills):
+    if failure_of_backup(copy, drills):
         return RecoveryFinding(_COPY_TOPIC, BAD, f"{says}; it failed a restore test", fix)
     fresh = copy.source_backup == backup or (copy.created and now - copy.created <= OLDEST_COPY)
     return RecoveryFinding(_COPY_TOPIC, *((OK, says, "") if fresh else (BAD, says, fix)))
@@ -144,7 +144,7 @@ def judge_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDril
     clone = region.clone
     in_region = {"--region": region.name}
     if clone is None:
-        copy = region.copy.backup_id if region.copy and not last_drill_if_failed(region.copy, drills) else Blank("COPY")
+        copy = region.copy.backup_id if region.copy and not failure_of_backup(region.copy, drills) else Blank("COPY")
         options: dict[str, OptionValue] = {
             "--from-backup": copy,
             "--subnet": (Blank("SUBNET"), Blank("SUBNET")),

@@ -154,7 +154,7 @@ def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Back
 
 
 def judge_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]:
-    """Report a failed restore drill, until the same backup or a newer one passes."""
+    """Report a failed restore drill, until the same backup or a newer one passes a test of what failed."""
     cluster_id = facts.cluster.cluster_id
     failed = unresolved_failure(cluster_id, drills)
     if failed is None:
@@ -168,7 +168,7 @@ def judge_drills(facts: Facts, drills: Sequence[PastDrill]) -> Iterator[Problem]
         says=str(failed),
         about="drill",
         as_of=failed.at,
-        remedy=Remedy(fix=Fix.from_hint(next_drill(failed, newest))),
+        remedy=Remedy(fix=Fix.from_hint(next_drill(failed, newest, facts.cluster.region))),
     )
 
 

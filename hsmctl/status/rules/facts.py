@@ -25,7 +25,7 @@ from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.cluster.rules.parking import Parking, find_parking
-from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure
 from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.password.rules.stored_password import StoredPassword
@@ -247,6 +247,6 @@ class Facts:
 
     @property
     def last_drill(self) -> PastDrill | None:
-        """Return the last restore drill that passed or failed; None if none is known."""
+        """Return the last restore drill that counts: an unresolved failure, or else the newest; None for none."""
         drills = value_or(self.drills, ())
-        return next(iter(drills), None)
+        return unresolved_failure(self.cluster.cluster_id, drills) or next(iter(drills), None)
