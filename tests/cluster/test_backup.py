@@ -197,7 +197,7 @@ def test_a_failed_drill_counts_until_that_backup_or_a_newer_one_passes(tmp_path:
         assert service.check(clusters, timedelta(hours=26))[0].freshness is Freshness.DRILL_FAILED
     (status,) = connection.use(StatusChecks).read_statuses(StatusOptions())
     assert [each.brief for each in status.problems if each.severity == "critical"] == ["restore test failed"]
-    assert status.facts.last_drill.backup_id == OLDER
+    assert status.facts.last_drill.backup_id == NEWEST
     assert service.usable_backups() == (older,)
     assert "failed" in service.plan_copy(newest, "eu-west-1").warnings[0]
     assert service.failed_drill_warnings(replace(older, backup_id="backup-copy", source_backup=NEWEST))
