@@ -69,6 +69,7 @@ from hsmctl.posture.rules.judge import (
     worst_first,
 )
 from hsmctl.posture.rules.snapshot import FACTS, PostureSnapshot, snapshot_of
+from hsmctl.state.recall import recall_if_readable
 from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.problem import Problem, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
@@ -280,6 +281,7 @@ class PostureChecks(Service):
         `KEY_COVERAGE` is no fact of its own. If a rule needs it, the fact `policies` also says which HSMs have each
         key.
         """
+        began = self.clock.now()
         return {
             "policies": lambda: self._read_policies(cluster, with_keys=KEY_COVERAGE in needed),
             "network": lambda: self._network_access(cluster),
@@ -287,6 +289,7 @@ class PostureChecks(Service):
             "customer_ca": lambda: self.use(FileCustomerCa).verify_and_describe(cluster),
             "weak_hash": lambda: CertificateChecker().weak_hash(cluster.certificates.cluster or ""),
             "audit_log": lambda: self.use(AwsAccountRecords).audit_log(cluster.cluster_id),
+            "logins": lambda: self._earlier_logins(cluster.cluster_id, began),
             "keys": lambda: self._check_keys(cluster, deadline),
             "clients": lambda: dict(self.use(ClientChecks).check(cluster, (), seconds=seconds_left())),
             "audit_entries": lambda: self._read_audit_entries(cluster.cluster_id, deadline),
@@ -304,6 +307,19 @@ class PostureChecks(Service):
         if with_keys and (report.evidence.as_user or len(crypto_users) > 1):
             return checks.check(cluster, frozenset({EvidenceLevel.CONTROL, EvidenceLevel.HOST, EvidenceLevel.LOGIN}))
         return report
+
+    def _earlier_logins(self, cluster_id: str, began: datetime) -> list[datetime]:
+        """Return when sync checks listed the keys on every HSM, before this audit began and logged in itself.
+
+        The history has this machine's checks of the last week, and the observations add the newest of the whole team. A
+        check with `replicas` may have read only some HSMs.
+        """
+        history = self.connection.history
+        checks = history.checks(cluster_id, began - timedelta(weeks=1))
+        logins = [check.at for check in checks if check.passed and check.keys and not check.replicas]
+        if newest := recall_if_readable(history, cluster_id, began).last_key_check():
+            logins.append(newest.at)
+        return [login for login in logins if login < began]
 
     def _read_audit_entries(self, cluster_id: str, deadline: float) -> Mapping[str, HsmLog]:
         """Read the last 24 hours of each HSM's audit log. Raises an error if nothing could be read or understood.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -86,6 +87,11 @@ def test_trails_alarms_and_audit_logs_are_read(aws: EmulatedAws) -> None:
         "cluster-a2b3c4d5e6f",
     )
     assert records.audit_log("cluster-a2b3c4d5e6f").hsm_ids == {"hsm-aaaaaaaaaaa"}
+    assert not records.audit_log("cluster-a2b3c4d5e6f").last_entries
+    written = datetime.now(UTC).replace(microsecond=0)
+    event = {"timestamp": int(written.timestamp() * 1000), "message": "an entry"}
+    logs.put_log_events(logGroupName=GROUP, logStreamName="hsm-aaaaaaaaaaa", logEvents=[event])
+    assert records.audit_log("cluster-a2b3c4d5e6f").last_entries == {"hsm-aaaaaaaaaaa": written}
     with pytest.raises(Conflict, match="no log group"):
         records.audit_log("cluster-bbbbbbbbbbb")
 

@@ -12,6 +12,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import cache, cached_property
 from typing import Any
 
@@ -224,8 +225,14 @@ class AwsAccountRecords(Service):
             )
         with aws_errors("logs:DescribeLogStreams"):
             stream_pages = pages(self._logs.describe_log_streams, logGroupName=name)
-            streams = frozenset(row["logStreamName"] for page in stream_pages for row in page["logStreams"])
-        return AuditLogGroup(hsm_ids=streams, kept_days=groups[0].get("retentionInDays"))
+            streams = {row["logStreamName"]: row for page in stream_pages for row in page["logStreams"]}
+        last_entries = {
+            name: datetime.fromtimestamp(milliseconds / 1000, UTC)
+            for name, stream in streams.items()
+            if (milliseconds := stream.get("lastEventTimestamp"))
+        }
+        kept_days = groups[0].get("retentionInDays")
+        return AuditLogGroup(hsm_ids=frozenset(streams), kept_days=kept_days, last_entries=last_entries)
 
     @cached_property
     def _logs(self) -> Any:  # noqa: ANN401 - a boto3 client without stubs

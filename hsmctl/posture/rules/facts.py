@@ -117,6 +117,8 @@ class ClusterFacts:
     weak_hash: Outcome[str] = _NOT_READ
     """The hash with which the cluster's certificate is signed if that hash is weak, else an empty string."""
     audit_log: Outcome[AuditLogGroup] = _NOT_READ
+    logins: Outcome[Sequence[datetime]] = _NOT_READ
+    """When earlier sync checks are known to have logged in to every HSM."""
     alarms: Outcome[Sequence[MetricAlarm]] = _NOT_READ
     keys: Outcome[LintResult] = _NOT_READ
     """The result of `key lint` for the keys of all crypto users."""

@@ -6,8 +6,9 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
 
 from hsmctl.base.command import SAME_CLUSTER, AwsCommand, Command
+from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import RuleSeverity
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.audit_log import LOGIN, SUCCESS, find_missing_entries
 from hsmctl.cluster.rules.hsm_log import HsmLog
 from hsmctl.posture.rules.aws_commands import aws
@@ -27,6 +28,9 @@ SERVICE_ROLE = (
 _MAX_DELIVERY_DELAY = timedelta(minutes=15)
 """How long an entry may take to arrive. A younger gap in the sequence numbers is not reported."""
 _MANY_FAILED_LOGINS = 5
+_LONG_SILENCE = timedelta(days=1)
+_STREAM_TIME_DELAY = timedelta(hours=2)
+"""How far the time of a stream's last entry may lag behind a login (API reference: usually within an hour)."""
 
 
 @cluster_rule(
@@ -36,6 +40,7 @@ _MANY_FAILED_LOGINS = 5
     why="there is no record of who used or changed keys and users",
     basis="CloudHSM user guide, audit logs; PCI DSS 10.2; NIST SP 800-53 AU-12",
     needs="audit_log",
+    also_needs=("logins",),
 )
 def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[PostureFinding]:
     """Check that every active HSM delivers an audit log (LG-04).
@@ -45,13 +50,36 @@ def check_audit_streams(group: AuditLogGroup, facts: ClusterFacts) -> Iterator[P
     """
     active = [hsm.hsm_id for hsm in facts.cluster.active_hsms]
     silent = [name for name in active if name not in group.hsm_ids]
+    stopped = [finding for name in active for finding in _judge_silence(name, group, facts)]
+    yield from stopped
     if silent and len(silent) == len(active):
         yield broken("no HSM delivers an audit log", fix=SERVICE_ROLE)
     elif silent:
         fix = Command("sync check", cluster=facts.cluster.cluster_id)
         yield from (unknown(f"{name} has no audit log yet; it starts with a login", name, fix) for name in silent)
-    elif active:
+    elif active and not stopped:
         yield kept(f"{len(active)} of {len(active)} HSMs have delivered audit logs")
+
+
+def _judge_silence(hsm_id: str, group: AuditLogGroup, facts: ClusterFacts) -> Iterator[PostureFinding]:
+    """Yield a finding if an HSM's log has had no entry for a day, although somebody has logged in.
+
+    Without a login, silence is no fault: an HSM does not log cryptographic operations.
+    """
+    last_entry = group.last_entries.get(hsm_id)
+    if last_entry is None or facts.at - last_entry < _LONG_SILENCE:
+        return
+    silence = f"{hsm_id} has delivered no audit log for {age(facts.at, last_entry)}"
+    if isinstance(facts.logins, Failed):
+        yield unknown(f"{silence}, and it is not known whether anybody has logged in", hsm_id, facts.logins.error.hint)
+        return
+    unlogged = [login for login in facts.logins.value if login - last_entry > _STREAM_TIME_DELAY]
+    if overdue := [login for login in unlogged if facts.at - login > _STREAM_TIME_DELAY]:
+        yield broken(f"{silence}, although hsmctl logged in {age(facts.at, max(overdue))} ago", hsm_id, SERVICE_ROLE)
+    elif unlogged:
+        again = Command("posture check", cluster=facts.cluster.cluster_id, options={"--rule": "LG-04"})
+        says = f"{silence}; the login of {age(facts.at, max(unlogged))} ago may still arrive"
+        yield unknown(says, hsm_id, "check again in two hours: " + again)
 
 
 @cluster_rule(

@@ -94,6 +94,8 @@ class AuditLogGroup:
     """The HSMs that have a log stream in the group."""
     kept_days: int | None
     """The retention period; None if the logs are kept forever."""
+    last_entries: Mapping[str, datetime] = field(default_factory=dict)
+    """When each stream's newest entry was written, as far as CloudWatch Logs has updated that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
