@@ -104,8 +104,8 @@ class ReachCheck(Service):
         return no_client_cut_off(cluster.cluster_id, paths, leaving, self._staying_ids(cluster, leaving))
 
     def _staying_ids(self, cluster: Cluster, leaving: Sequence[str]) -> list[str]:
-        unhealthy = self.use(SafetyChecks).known_unhealthy(cluster)
-        return [hsm.hsm_id for hsm in staying_hsms(cluster, leaving, unhealthy)]
+        life = self.use(SafetyChecks).failures(cluster)
+        return [hsm.hsm_id for hsm in staying_hsms(cluster, leaving, life.lifeless_ids)]
 
 
 def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[str]) -> bool:

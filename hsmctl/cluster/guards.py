@@ -14,6 +14,7 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.change_preconditions import ChangePreconditions
+from hsmctl.cluster.host_views import HostViews
 from hsmctl.cluster.rules.safety_checks import no_hold
 from hsmctl.connection import Service
 
@@ -24,7 +25,7 @@ class Guards(Service):
     @contextmanager
     def open_readers(self) -> Iterator[Mapping[str, Reader]]:
         """Yield the readers for one round of checks, which share one cloudhsm-cli on each host."""
-        with self.use(ChangePreconditions).shared_readers() as readers:
+        with self.use(HostViews).one_round(), self.use(ChangePreconditions).shared_readers() as readers:
             yield {**readers, SafetyCheck.HOLD: self._read_hold}
 
     def check_hold(self, cluster_id: str, own_hold: str | None = None) -> Precondition:

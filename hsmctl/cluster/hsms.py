@@ -57,7 +57,7 @@ from hsmctl.cluster.rules.hsm_steps import (
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
-from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
+from hsmctl.cluster.rules.staying import HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
@@ -75,6 +75,10 @@ KEEP_IP_MIN_REMAINING = 3
 
 ONE_HSM_WARNING = "with one HSM, clients cannot create or use keys unless their key availability check is disabled"
 
+_NO_SIGN_OF_LIFE = (
+    "nothing shows that the HSMs work, and keys are lost if they do not: "
+    "no client host tells, and CloudWatch has no recent metric"
+)
 _TIME_LIMIT = timedelta(hours=1)
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
@@ -125,7 +129,8 @@ class Hsms(Service):
         key_counts: Mapping[str, float] = {}
         if has_keys(cluster):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
-        change = scale_change(cluster, wanted, key_counts, self.unhealthy_ids(cluster))
+        shrinks = any(wanted.get(zone, 0) < count for zone, count in hsm_counts(cluster).items())
+        change = scale_change(cluster, wanted, key_counts, self.lifeless_ids(cluster, shrinks=shrinks))
         total = sum(wanted.values())
         size = FinalSize(total=total, allow_degraded=waivers.get(SafetyCheck.HEALTHY))
         removed_ids = {hsm.hsm_id for hsm in change.remove}
@@ -154,12 +159,14 @@ class Hsms(Service):
             title, cluster, steps, joining=len(change.add), leaving=change.remove, warnings=warnings
         )
 
-    def unhealthy_ids(self, cluster: Cluster) -> frozenset[str]:
-        """Return the HSMs that are known to be unhealthy, for choosing which to delete and in which order."""
-        if not has_keys(cluster):
-            return frozenset()
-        read = partial(self.use(SafetyChecks).known_unhealthy, cluster)
-        return self.account.read_once(("unhealthy HSMs", cluster.cluster_id), read)
+    def life(self, cluster: Cluster) -> HsmLife:
+        """Return the signs of life on which a plan rests."""
+        read = partial(self.use(SafetyChecks).life, cluster)
+        return self.account.read_once(("signs of life", cluster.cluster_id), read)
+
+    def lifeless_ids(self, cluster: Cluster, *, shrinks: bool) -> frozenset[str]:
+        """Return the HSMs that a scaling deletes first. Unless it `shrinks` a zone or the cluster, nobody is asked."""
+        return self.life(cluster).lifeless_ids if shrinks else frozenset()
 
     def old_addresses(self, cluster: Cluster) -> Mapping[str, Sequence[str]]:
         """Return by zone the addresses from before the cluster was parked, which new HSMs ask for."""
@@ -240,11 +247,13 @@ class Hsms(Service):
 
     def _delete_then_add(self, cluster: Cluster, hsm: Hsm, waivers: Waivers) -> tuple[Step, ...]:
         """Return the steps that delete `hsm` and then create a new HSM at its IP address, for --keep-ip."""
-        remaining = staying_hsms(cluster, (hsm.hsm_id,), self.unhealthy_ids(cluster))
-        if len(remaining) < KEEP_IP_MIN_REMAINING:
+        remaining = sum(
+            Removal(hsm_ids=frozenset({hsm.hsm_id}), keep={}, life=self.life(cluster)).left(cluster).values()
+        )
+        if remaining < KEEP_IP_MIN_REMAINING:
             raise Conflict(
                 f"{hsm.hsm_id} cannot keep its address",
-                f"it is deleted first, and only {len(remaining)} ACTIVE HSMs would remain; "
+                f"it is deleted first, and only {remaining} ACTIVE HSMs would remain; "
                 f"{KEEP_IP_MIN_REMAINING} are needed",
                 "replace it without --keep-ip, or add an HSM first",
             )
@@ -278,10 +287,13 @@ class Hsms(Service):
         """
         if not hsms:
             return ()
-        removal = Removal(hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining))
+        life = self.life(cluster)
+        removal = Removal(
+            hsm_ids=frozenset(hsm.hsm_id for hsm in hsms), keep=dict(keep), joining=dict(joining), life=life
+        )
         keeps_keys = any(hsm not in hsms and not hsm.creation_failed for hsm in existing_hsms(cluster))
         to_nothing = not keeps_keys and not joining and has_keys_on_hsms(cluster)
-        working = staying_hsms(cluster, (), self.unhealthy_ids(cluster))
+        working = staying_hsms(cluster, (), life.lifeless_ids)
         hsms = sorted(hsms, key=lambda hsm: (hsm in working, not hsm.creation_failed))
         preconditions = self.use(SafetyChecks).before_removal(cluster, removal, waivers)
         if self.use(Successors).own_roster(cluster).coming_successors(cluster):
@@ -308,12 +320,14 @@ class Hsms(Service):
         warnings: Sequence[str] = (),
         deletes_first: bool = False,
         without_quota: str = "",
+        life: HsmLife | None = None,
     ) -> Plan:
         """Build the plan from its steps, adding the quota check, the warnings and the cost.
 
         Args:
             deletes_first: Whether the deletion precedes the creation, so that no spare quota is needed.
             without_quota: What the operator can do instead of requesting a higher quota.
+            life: The signs of life, if the planner has read them in its own way.
         """
         preconditions: tuple[Precondition, ...] = ()
         total = len(existing_hsms(cluster)) + joining
@@ -324,21 +338,27 @@ class Hsms(Service):
             warnings += quota_warnings
         if joining and total > DOCUMENTED_MAX_HSMS:
             warnings.append(f"AWS documents a maximum of {DOCUMENTED_MAX_HSMS} HSMs for a cluster and may refuse more")
-        if any(step.action == ClusterAction.WAIT_BACKUP for step in steps):
-            warnings += (
-                "without HSMs no client can use the keys; "
-                + Command("cluster scale", cluster=SAME_CLUSTER, options={"--to": str(total)})
-                + " restores them from the backup",
-                "the restore requests the old IP addresses; if AWS assigns others, reconfigure the clients",
-            )
+        life = life or (self.life(cluster) if leaving else HsmLife())
+        if not life.has_source:
+            warnings.append(_NO_SIGN_OF_LIFE)
+        if any(step.action == ClusterAction.WAIT_BACKUP for step in steps) and not life.unnamed_count:
+            warnings += self._parking_warnings(total)
         failed_count = 0
         if leaving:
-            failed_count = len(failed_hsm_ids(cluster, self.unhealthy_ids(cluster)) - {hsm.hsm_id for hsm in leaving})
+            failed_count = len(failed_hsm_ids(cluster, life.failed_ids) - {hsm.hsm_id for hsm in leaving})
         if total - len(leaving) - failed_count == 1 and has_keys(cluster):
             warnings.append(ONE_HSM_WARNING)
         cost = self._cost_change_text(joining - len(leaving))
         return self.connection.plan(
             "cluster", title, cluster, steps, preconditions, warnings=tuple(warnings), cost=cost
+        )
+
+    def _parking_warnings(self, total: int) -> tuple[str, str]:
+        restore = Command("cluster scale", cluster=SAME_CLUSTER, options={"--to": str(total)})
+        which = "the restore" if self.context.state else "a restore from this machine"
+        return (
+            "without HSMs no client can use the keys; " + restore + " restores them from the backup",
+            f"{which} requests the old IP addresses; if AWS assigns others, reconfigure the clients",
         )
 
     def _cost_change_text(self, added_hsms: int) -> str:

@@ -16,7 +16,7 @@ from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, NotFound
-from hsmctl.base.evidence import Failed, Ok, Outcome
+from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Reader
@@ -24,13 +24,15 @@ from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.host_views import HostViews
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
-from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules import safety_checks
-from hsmctl.cluster.rules.count_gaps import latest_common_counts, latest_hsm_counts, select_recent
-from hsmctl.cluster.rules.safety_checks import Removal, removal_of
-from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts, latest_hsm_counts, select_recent
+from hsmctl.cluster.rules.safety_checks import UNREAD_LIFE, Removal, removal_of
+from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, judge_life, staying_hsms
 from hsmctl.connection import Service
+from hsmctl.state.rules.roster import FIRST_METRICS
 
 T = TypeVar("T")
 
@@ -77,12 +79,12 @@ class SafetyChecks(Service):
     def check_removal(
         self, cluster: Cluster, removal: Removal, keys: Sequence[SafetyCheck], waivers: Waivers
     ) -> tuple[Precondition, ...]:
-        """Run the checks named by `keys`."""
+        """Run the checks named by `keys`. The signs of life are read here, unless the removal has them."""
         samples: Outcome[Samples] = Ok({})
         if SafetyCheck.COUNTS in keys and len(cluster.active_hsms) > 1:
             samples = self._key_counts(cluster)
-        if not _WITH_HEALTH.isdisjoint(keys) and safety_checks.has_keys(cluster):
-            removal = replace(removal, unhealthy=self.known_unhealthy(cluster))
+        if not _WITH_HEALTH.isdisjoint(keys) and removal.life is UNREAD_LIFE:
+            removal = replace(removal, life=self.life(cluster))
         return tuple(self._run_check(key, cluster, removal, samples, waivers) for key in keys)
 
     def readers(self) -> Mapping[str, Reader]:
@@ -100,7 +102,7 @@ class SafetyChecks(Service):
         Every ACTIVE HSM that is neither `replaced` nor `remaining` counts as new.
         """
         new_ids = [hsm.hsm_id for hsm in cluster.active_hsms if hsm.hsm_id not in (replaced, *remaining)]
-        working = staying_hsms(cluster, (), self.known_unhealthy(cluster))
+        working = staying_hsms(cluster, (), self.failures(cluster).failed_ids)
         old_ids = [hsm.hsm_id for hsm in working if hsm.hsm_id in remaining]
         return safety_checks.caught_up(new_ids, old_ids, self._key_counts(cluster), self.clock.now())
 
@@ -112,13 +114,51 @@ class SafetyChecks(Service):
         return latest_common_counts(select_recent(samples.value, self.clock.now()))
 
     def has_failed(self, cluster: Cluster, hsm: Hsm) -> bool:
-        """Return whether AWS reports the HSM as DEGRADED or unhealthy."""
-        return hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.known_unhealthy(cluster)
+        """Return whether the HSM is DEGRADED, unhealthy or mute."""
+        return hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.failures(cluster).failed_ids
 
-    def known_unhealthy(self, cluster: Cluster) -> frozenset[str]:
-        """Return the HSMs that CloudWatch reports as unhealthy; none if it cannot be read."""
-        unhealthy = self.unhealthy(cluster)
-        return unhealthy.value if isinstance(unhealthy, Ok) else frozenset()
+    def life(self, cluster: Cluster) -> HsmLife:
+        """Ask CloudWatch and a client host which HSMs live. Before its activation, nothing relies on a cluster's."""
+        if not (safety_checks.has_keys(cluster) and cluster.active_hsms):
+            return HsmLife()
+        reports = self._health_reports(cluster)
+        return judge_life(cluster, reports, self.use(HostViews).shared(cluster, _working_count(cluster, reports)))
+
+    def failures(self, cluster: Cluster) -> HsmLife:
+        """Like `life`, but quick: a host is asked only if an HSM's metrics have stopped."""
+        reports = self._health_reports(cluster)
+        view = None
+        if reports.stopped_ids:
+            view = self.use(HostViews).shared(cluster, _working_count(cluster, reports))
+        return judge_life(cluster, reports, view)
+
+    def life_after_check(self, cluster: Cluster, seen: HostView | None) -> HsmLife:
+        """Like `life`, after a check whose host has `seen` that; None if no host has answered."""
+        reports = self._health_reports(cluster)
+        expected = _working_count(cluster, reports)
+        if seen and seen.connected < expected:
+            seen = self.use(HostViews).best(cluster, expected)
+        return judge_life(cluster, reports, seen)
+
+    def _health_reports(self, cluster: Cluster) -> HealthReports:
+        health = self._last_health(cluster)
+        if isinstance(health, Failed):
+            return HealthReports(error=health.error)
+        active_ids = frozenset(hsm.hsm_id for hsm in cluster.active_hsms)
+        unreported_ids = active_ids - health.value.keys()
+        stopped_ids: frozenset[str] = frozenset()
+        if unreported_ids and unreported_ids != active_ids:
+            read = self.use(AwsMetrics).samples
+            earlier = _outcome(lambda: read(cluster.cluster_id, sorted(unreported_ids), UNHEALTHY, LONGEST_RETENTION))
+            stopped_ids = frozenset(latest_hsm_counts(value_or(earlier, {})))
+        joined_ids = self.connection.rosters.of(cluster).joined_since(self.clock.now() - FIRST_METRICS)
+        unhealthy_ids = frozenset(hsm_id for hsm_id, value in health.value.items() if value > 0) & active_ids
+        return HealthReports(
+            healthy_ids=active_ids - unreported_ids - unhealthy_ids,
+            unhealthy_ids=unhealthy_ids,
+            stopped_ids=stopped_ids,
+            new_ids=(unreported_ids - stopped_ids) & joined_ids,
+        )
 
     def _recheck(self, precondition: Precondition, results: StepResults) -> Precondition:
         """Check a precondition again with new data, and apply the operator's waiver if it still fits."""
@@ -135,7 +175,7 @@ class SafetyChecks(Service):
 
     def await_counts(self, cluster: Cluster, since: datetime) -> None:
         """Wait up to ten minutes until each working HSM has a key count from after `since`."""
-        working_ids = {hsm.hsm_id for hsm in staying_hsms(cluster, (), self.known_unhealthy(cluster))}
+        working_ids = {hsm.hsm_id for hsm in staying_hsms(cluster, (), self.failures(cluster).failed_ids)}
         deadline = self.clock.monotonic() + _NEW_COUNTS_WITHIN.total_seconds()
         while True:
             samples = self._key_counts(cluster)
@@ -170,25 +210,34 @@ class SafetyChecks(Service):
         return checks[key]().waived_by(waivers.get(key, ""))
 
     def _key_counts(self, cluster: Cluster) -> Outcome[Samples]:
-        return self._metric(cluster, KEY_COUNT_METRIC)
+        return self._metric(cluster, KEY_COUNT_METRIC, self.context.conveniences.counts_span)
 
-    def _metric(self, cluster: Cluster, name: str) -> Outcome[Samples]:
+    def _metric(self, cluster: Cluster, name: str, span: timedelta) -> Outcome[Samples]:
         ids = [hsm.hsm_id for hsm in cluster.hsms]
         if not ids:
             return Ok({})
-        span = self.context.conveniences.counts_span
         return _outcome(lambda: self.use(AwsMetrics).samples(cluster.cluster_id, ids, name, span))
 
     def unhealthy(self, cluster: Cluster) -> Outcome[frozenset[str]]:
         """Return the HSMs that CloudWatch reports as unhealthy."""
-        samples = self._metric(cluster, UNHEALTHY)
+        health = self._last_health(cluster)
+        if isinstance(health, Failed):
+            return health
+        return Ok(frozenset(hsm_id for hsm_id, value in health.value.items() if value > 0))
+
+    def _last_health(self, cluster: Cluster) -> Outcome[Mapping[str, int]]:
+        """Return the last value of each HSM that has a recent one."""
+        samples = self._metric(cluster, UNHEALTHY, SETTLED)
         if isinstance(samples, Failed):
             return samples
-        last_values = latest_hsm_counts(select_recent(samples.value, self.clock.now()))
-        return Ok(frozenset(hsm_id for hsm_id, value in last_values.items() if value > 0))
+        return Ok(latest_hsm_counts(select_recent(samples.value, self.clock.now())))
 
     def _backups(self, cluster: Cluster) -> Outcome[Sequence[Backup]]:
         return _outcome(lambda: self.use(Backups).usable_backups(cluster.cluster_id))
+
+
+def _working_count(cluster: Cluster, reports: HealthReports) -> int:
+    return len(staying_hsms(cluster, (), reports.unhealthy_ids))
 
 
 def _outcome(read: Callable[[], T]) -> Outcome[T]:

@@ -263,7 +263,9 @@ class _Parts:
     ) -> Mapping[Family, Handler]:
         """Return the fault handlers by family."""
         return {
-            Family.PROCESS: ProcessFaults(active=active_faults, effects=effects, fleet=self.fleet),
+            Family.PROCESS: ProcessFaults(
+                active=active_faults, effects=effects, fleet=self.fleet, measure=self.sampler.sample_before_skip
+            ),
             Family.SERVICE: ServiceFaults(
                 active=active_faults, run=self.cloudhsm.run_lab_operation, replace_hsm=self.fleet.replace_hsm
             ),

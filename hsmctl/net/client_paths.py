@@ -76,6 +76,14 @@ class ClientPathReader(Service):
             )
         return paths
 
+    def blocked_clients(self, cluster: Cluster) -> set[str]:
+        """Return the clients that the configuration keeps from an HSM. A probe also fails if that HSM is dead."""
+        entries = self.use(ExpectedClients).entries(cluster)
+        clients = {entry.name: parse_client_source(entry.source, entry.name) for entry in entries if entry.source}
+        pairs, _ = self._explain(without_absent_hsms(cluster), tuple(clients.values()))
+        blocked = {pair.client for pair in pairs if any(finding.blocks for finding in pair.findings)}
+        return {name for name, client in clients.items() if client.name in blocked}
+
     def _explain(self, cluster: Cluster, clients: tuple[Client, ...]) -> tuple[Sequence[PairResult], PathToHsm]:
         """Analyze the network; return the result for each client and HSM, and the value for unknown paths.
 

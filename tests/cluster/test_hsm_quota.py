@@ -56,6 +56,7 @@ def test_an_hsm_that_is_deleted_first_makes_room_for_its_successor():
         replace(hsm, hsm_id=hsm.hsm_id[:-1] + "z", address=hsm.address + "1", eni_id=hsm.eni_id + "1") for hsm in hsms
     )
     region.plane.held[CLUSTER] = replace(three_hsms(), hsms=hsms + more_hsms)
+    region.consoles.cluster.further_hsms = lambda: [hsm.hsm_id for hsm in more_hsms]
     ran = region.plan(f"hsm replace {hsms[0].hsm_id} --keep-ip -o wide")
     assert hsms[0].address in ran.out
     assert "quota" not in ran.out

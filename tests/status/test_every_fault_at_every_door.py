@@ -30,6 +30,7 @@ TABLE = """
 healthy              0 0 0 0 0
 node-down            1 1 6 6 0  app1, hsm-bbbbbbbbbbb
 node-killed          1 1 6 6 0  app1, hsm-bbbbbbbbbbb
+node-mute            6 6 6 6 0  app1, hsm-bbbbbbbbbbb
 node-frozen          1 1 3 3 1  app1, host, hsm-bbbbbbbbbbb
 node-slow            0 0 0 0 0
 hsm-replaced         0 0 0 0 0
@@ -40,6 +41,11 @@ changes-refused      0 0 0 0 0
 quota-full           0 0 0 0 0
 hsm-moved            0 6 6 6 0  app1
 create-late          0 0 0 0 0
+create-failing       0 0 0 0 0
+create-rejected      0 0 0 0 0
+create-invalid       0 0 0 0 0
+create-not-found     0 0 0 0 0
+create-denied        0 0 0 0 0
 hsm-stuck            0 0 0 0 0
 hsm-failed           1 1 0 0 0  hsm-ddddddddddd
 hsm-degraded         1 1 0 0 0  hsm-bbbbbbbbbbb

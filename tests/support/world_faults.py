@@ -92,6 +92,11 @@ def _down(world: FaultyWorld) -> None:
     world.estate.keys[SICK] = ()
 
 
+def _mute(world: FaultyWorld) -> None:
+    _lose(world, SICK)
+    world.estate.delays[SICK] = timedelta(minutes=20)
+
+
 def _frozen(world: FaultyWorld) -> None:
     world.estate.sick.add(SICK)
     world.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli on app1", "no answer")
@@ -235,6 +240,7 @@ WITHOUT_EFFECT = {
     "it only takes time, which slow_world.py models": ("node-slow", "cloud-slow", "interfaces-many"),
     "it shows only when something is created": (
         "create-late",
+        *("create-failing", "create-rejected", "create-invalid", "create-not-found", "create-denied"),
         "csr-swapped",
         "zone-unsupported",
         "quota-full",
@@ -258,6 +264,7 @@ FAULTS: dict[str, Fault] = {
     **{name: _nothing for names in WITHOUT_EFFECT.values() for name in names},
     "node-down": _down,
     "node-killed": _down,
+    "node-mute": _mute,
     "node-frozen": _frozen,
     "hsm-replaced": _replaced,
     "hsm-maintenance": _maintained,

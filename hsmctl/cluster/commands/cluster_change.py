@@ -267,8 +267,8 @@ def scale(
         # before the cluster was scaled to 0 (`old_addresses`).
         blocked = session.areas.blocked_zones(session.connection, selected) if total else {}
         avoided = zones.doubts(selected).avoided
-        unhealthy = hsms.unhealthy_ids(selected)
-        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided, unhealthy)
+        lifeless = hsms.lifeless_ids(selected, shrinks=total is not None and total < len(selected.hsms))
+        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided, lifeless)
         # The guards check that no HSM to be deleted has the last copy of a key, or is the only one that a client
         # reaches.
         return session.areas.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)

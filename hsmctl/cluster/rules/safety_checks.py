@@ -35,7 +35,7 @@ from hsmctl.cluster.rules.count_gaps import (
     select_recent,
 )
 from hsmctl.cluster.rules.lasting_gaps import present_gap, present_gaps
-from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
 from hsmctl.host.rules.client_check import ClientState, judge_release
 
 MOST_FRESH = timedelta(hours=26)
@@ -43,6 +43,8 @@ MOST_FRESH = timedelta(hours=26)
 
 MIGRATION_LIMIT = 27
 """Maximum number of HSMs in a cluster that is migrated (user guide, hsm1-to-hsm2-migration)."""
+
+UNREAD_LIFE = HsmLife()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,8 +56,8 @@ class Removal:
     """By zone, how many HSMs remain. Ids are not enough: CloudHSM can replace an HSM, which changes its id."""
     joining: Mapping[str, int] = field(default_factory=dict)
     """By zone, how many HSMs the plan adds before it removes the first; used only when the change is planned."""
-    unhealthy: Collection[str] = ()
-    """The HSMs that CloudWatch reports as unhealthy; read anew for each check."""
+    life: HsmLife = UNREAD_LIFE
+    """Read anew for each check."""
 
     @property
     def inputs(self) -> dict[str, str]:
@@ -64,15 +66,35 @@ class Removal:
         return _RemovalInputs(leaving=tuple(sorted(self.hsm_ids)), keep=keep).stored()
 
     def left(self, cluster: Cluster) -> Mapping[str, int]:
-        """Count the HSMs that stay in each zone."""
-        staying = Counter(hsm.zone for hsm in staying_hsms(cluster, self.hsm_ids, self.unhealthy))
-        staying.update(self.joining)
-        return {zone: min(count, self.keep.get(zone, count)) for zone, count in staying.items()}
+        """Count the HSMs that stay in each zone. Unnamed dead ones are taken from where they would hurt most."""
+        left = Counter(self._named_left(cluster))
+        for _ in range(self.life.unnamed_count if self.takes_active(cluster) else 0):
+            zones_with_old_hsm = [zone for zone in sorted(left) if left[zone] > self.joining.get(zone, 0)]
+            left.subtract(sorted(zones_with_old_hsm, key=left.__getitem__)[:1])
+        return left
 
     def takes_active(self, cluster: Cluster) -> bool:
         """Return whether an ACTIVE HSM is removed, either by its id or because its zone keeps fewer HSMs."""
         names_active_hsm = any(hsm.hsm_id in self.hsm_ids for hsm in cluster.active_hsms)
-        return names_active_hsm or sum(self.left(cluster).values()) < len(staying_hsms(cluster, (), self.unhealthy))
+        working = staying_hsms(cluster, (), self.life.lifeless_ids)
+        return names_active_hsm or sum(self._named_left(cluster).values()) < len(working)
+
+    def _named_left(self, cluster: Cluster) -> Mapping[str, int]:
+        staying = Counter(hsm.zone for hsm in staying_hsms(cluster, self.hsm_ids, self.life.lifeless_ids))
+        staying.update(self.joining)
+        return {zone: min(count, self.keep.get(zone, count)) for zone, count in staying.items()}
+
+    @property
+    def why_fewer_stay(self) -> str:
+        """Why ACTIVE HSMs that are not removed do not count; empty if all do."""
+        reasons = []
+        if unhealthy_ids := self.life.unhealthy_ids - self.hsm_ids:
+            reasons.append(f"CloudWatch reports {', '.join(sorted(unhealthy_ids))} as unhealthy")
+        if mute_ids := self.life.mute_ids - self.hsm_ids:
+            reasons.append(f"there is no sign of life from {', '.join(sorted(mute_ids))}")
+        if self.life.unnamed_count or self.life.doubtful_ids - self.hsm_ids:
+            reasons.append(self.life.doubt)
+        return "; ".join(reasons)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -151,23 +173,25 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     enough_remain = sum(remaining.values()) >= 2 and len(remaining) >= 2
     if not linked_stores or removes_only_inactive or enough_remain:
         return replace(base, holds=True, why=stores_text or "no key store is linked")
-    return replace(base, why=f"{stores_text}; working HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}")
+    left_text = f"working HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}"
+    return replace(base, why="; ".join(filter(None, (stores_text, leaving.life.doubt, left_text))))
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Check that two working HSMs remain."""
     count = sum(leaving.left(cluster).values())
     takes_active = leaving.takes_active(cluster)
-    unhealthy_ids = sorted({*leaving.unhealthy} - leaving.hsm_ids)
-    remaining = pluralize(count, "working HSM" if unhealthy_ids else "ACTIVE HSM")
+    remaining = pluralize(count, "working HSM" if leaving.why_fewer_stay else "ACTIVE HSM")
     what = "no ACTIVE HSM is removed"
     if takes_active:
         what = f"{remaining} will remain (minimum 2)"
     why = f"currently {len(cluster.active_hsms)}"
     fix = "add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id)
-    if unhealthy_ids:
-        why = f"CloudWatch reports {', '.join(unhealthy_ids)} as unhealthy"
+    if leaving.why_fewer_stay:
+        why = leaving.why_fewer_stay
         fix = "repair the cluster first: " + Command("status", cluster=cluster.cluster_id)
+    if leaving.life.unnamed_count:
+        fix = "find out which HSM does not answer: " + Command("net probe", cluster=cluster.cluster_id)
     return Precondition(
         key=SafetyCheck.SIZE,
         what=what,
@@ -185,7 +209,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
 
     Removing all HSMs passes here, because `enough_left` refuses that.
     """
-    zones_before = len({hsm.zone for hsm in staying_hsms(cluster, (), {*leaving.unhealthy} - leaving.hsm_ids)})
+    zones_before = len({hsm.zone for hsm in staying_hsms(cluster, (), leaving.life.lifeless_ids - leaving.hsm_ids)})
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {pluralize(zones_after, 'AZ')}"
     if zones_after and zones_before > 1:
@@ -196,7 +220,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         problem="the cluster would span only 1 AZ (minimum 2)",
         holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
-        why=f"currently {zones_before}",
+        why="; ".join(filter(None, (f"currently {zones_before}", leaving.life.doubt))),
         fix="add an HSM in another AZ first: "
         + Command("hsm add", cluster=cluster.cluster_id)
         + ", or "

@@ -37,6 +37,8 @@ class Distortion:
     """Whether each HSM is measured at a different second of the minute."""
     has_gaps: bool = False
     """Whether some minutes have no values."""
+    is_mute: bool = False
+    """Whether none has."""
 
 
 class _ClusterHsm(NamedTuple):
@@ -155,7 +157,8 @@ class MetricSampler:
         return self._measurable_hsms()
 
     def _has_gap(self, hsm_id: str, minute: float) -> bool:
-        return self._distortion(hsm_id).has_gaps and _stable_hash(f"{hsm_id} {minute}") % _GAP_ONE_IN == 0
+        distortion = self._distortion(hsm_id)
+        return distortion.is_mute or (distortion.has_gaps and _stable_hash(f"{hsm_id} {minute}") % _GAP_ONE_IN == 0)
 
     def _arrival_time(self, measurement: MinuteSample) -> float:
         return measurement.taken + self._distortion(measurement.hsm_id).late_seconds

@@ -109,6 +109,7 @@ def metric_distortion(active: ActiveFaults, hsm_id: str | None) -> Distortion:
         late_seconds=max((fault.seconds or 0.0 for fault in faults if fault.name == "metrics-late"), default=0.0),
         is_skewed="metrics-skewed" in names,
         has_gaps="metrics-gaps" in names,
+        is_mute="node-mute" in names,
     )
 
 

@@ -29,7 +29,7 @@ class Effects:
 
     def keeps_stopped(self, hsm_id: str) -> bool:
         """Return whether a fault keeps the HSM stopped."""
-        return bool(self.active.of("node-down", "node-killed", hsm=hsm_id))
+        return bool(self.active.of("node-down", "node-killed", "node-mute", hsm=hsm_id))
 
     def keeps_creating(self) -> bool:
         """Return whether a fault keeps new HSMs in the state CREATE_IN_PROGRESS."""

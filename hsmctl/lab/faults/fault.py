@@ -86,6 +86,7 @@ _NETWORK = Family.NETWORK
 _KINDS = (
     FaultKind("node-down", _PROCESS, _TAKES_HSM, "The HSM is stopped."),
     FaultKind("node-killed", _PROCESS, _TAKES_HSM, "The HSM process is killed while it is working."),
+    FaultKind("node-mute", _PROCESS, _TAKES_HSM, "The HSM is stopped, and CloudWatch gets no value of it at all."),
     FaultKind("node-frozen", _PROCESS, _TAKES_HSM, "The HSM accepts connections and never answers."),
     FaultKind("node-slow", _PROCESS, _TAKES_HSM_AND_SECONDS, "Every answer of the HSM is delayed.", 2),
     FaultKind("hsm-replaced", Family.SERVICE, _TAKES_HSM, "AWS replaces the HSM: new id, same address.", lasts=False),
@@ -146,6 +147,16 @@ _KINDS = (
     FaultKind("cloud-failing", _CLOUD, (), "AWS answers every call with an internal error."),
     FaultKind("cloud-slow", _CLOUD, (Parameter.SECONDS,), "AWS answers every call with a delay.", 5),
     FaultKind("create-late", _CLOUD, (Parameter.SECONDS,), "AWS creates clusters and HSMs, but answers late.", 90),
+    *(
+        FaultKind(name, _CLOUD, _TAKES_HSM, f"CreateHsm gets {says}: once, or always in the HSM's AZ.", anywhere=True)
+        for name, says in {
+            "create-failing": "an internal failure",
+            "create-rejected": "a service error",
+            "create-invalid": '"invalid request"',
+            "create-not-found": '"not found"',
+            "create-denied": '"access denied"',
+        }.items()
+    ),
     FaultKind("region-down", _CLOUD, (Parameter.REGION,), "All AWS services of a region are unavailable."),
     FaultKind("region-denied", _CLOUD, (Parameter.REGION,), "A service control policy forbids a region."),
     FaultKind("zone-unsupported", _CLOUD, (), "The second AZ has no CloudHSM: new HSMs are refused there."),

@@ -6,6 +6,7 @@ effects are looked up where they matter (see `effect.py` and `control_plane.py`)
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from hsmctl.lab.faults.effect import Effects
@@ -25,15 +26,19 @@ class ProcessFaults:
     effects: Effects
     fleet: Fleet
     """The manager of the HSM processes."""
+    measure: Callable[[], None]
+    """Has the HSMs measured for CloudWatch."""
 
     def prepare(self, fault: Fault) -> Fault:
-        """Return the fault unchanged."""
+        """Return the fault unchanged. An HSM that goes mute first gets last values, which an idle lab may lack."""
+        if fault.name == "node-mute":
+            self.measure()
         return fault
 
     def apply(self, fault: Fault) -> None:
         """Bring the process of the fault's HSM into the state that the active faults call for.
 
-        While `node-down` or `node-killed` is active (`keeps_stopped`), the process is stopped; the latter kills it
+        While a fault keeps the HSM stopped (`keeps_stopped`), the process is stopped; `node-killed` kills it
         first. Once such a fault is cleared, the dead process is started again. In every other case, the process is
         given the delay of `node-slow` and the freeze of `node-frozen`, or neither.
         """
@@ -43,7 +48,7 @@ class ProcessFaults:
                 if fault.name == "node-killed":
                     hsm.kill()
                 hsm.stop()
-        elif hsm.state is ProcessState.DEAD and fault.name in ("node-down", "node-killed"):
+        elif hsm.state is ProcessState.DEAD and fault.name in ("node-down", "node-killed", "node-mute"):
             self.fleet.start_later(hsm)
             self.fleet.wait_started(_START_SECONDS)
         else:

@@ -22,7 +22,15 @@ from hsmctl.lab.hsm_processes import ProcessState
 
 _LISTED_TOGETHER_SECONDS = 10.0
 _FIRST_METRICS_SECONDS = 300.0
-_FAILURES = ("node-down", "node-killed", "node-frozen", "hsm-degraded")
+_FAILURES = ("node-down", "node-killed", "node-mute", "node-frozen", "hsm-degraded")
+_CREATION_ERRORS = {
+    "create-failing": ("CloudHsmInternalFailureException", "An internal failure occurred; retry the request.", 500),
+    "create-rejected": ("CloudHsmServiceException", "The request was rejected because an error occurred.", 400),
+    "create-invalid": ("CloudHsmInvalidRequestException", "The request is not valid.", 400),
+    "create-not-found": ("CloudHsmResourceNotFoundException", "A resource of the request was not found.", 400),
+    "create-denied": ("CloudHsmAccessDeniedException", "The requester may not perform this operation.", 400),
+}
+"""By fault, the five errors of CreateHsm in the API reference. Their texts are UNCONFIRMED."""
 
 
 class AwsReplacements:
@@ -43,8 +51,8 @@ class AwsReplacements:
 
     def answer(self, call: AwsRequest) -> AwsResponse:
         """Pass a request on, unless a fault refuses it with AwsError or changes its answer."""
-        if call.operation == "CreateHsm" and self._active.of("quota-full"):
-            raise AwsError("CloudHsmResourceLimitExceededException", "The account has reached its limit of HSMs.")
+        if call.operation == "CreateHsm":
+            self._check_order(call)
         if call.operation in ("CreateHsm", "DeleteHsm") and self._active.of("changes-refused"):
             for cluster in self._cloudhsm.clusters():
                 is_busy = self._has_failure(cluster) or any(map(_is_unfinished_successor, cluster.hsms.values()))
@@ -59,6 +67,17 @@ class AwsReplacements:
             if shown["ClusterId"] in degraded_ids:
                 shown["State"] = ClusterState.DEGRADED.upper()
         return replace(response, body=json.dumps(document).encode())
+
+    def _check_order(self, call: AwsRequest) -> None:
+        """Refuse a CreateHsm as the faults say. One that names no HSM ends with its first refusal."""
+        if self._active.of("quota-full"):
+            raise AwsError("CloudHsmServiceException", "The account has reached its limit of HSMs.")
+        zones = {hsm.hsm_id: hsm.zone for cluster in self._cloudhsm.clusters() for hsm in cluster.hsms.values()}
+        for fault in self._active.of(*_CREATION_ERRORS):
+            if fault.hsm is None:
+                self._active.remove(fault.fault_id)
+            if fault.hsm is None or json.dumps(zones.get(fault.hsm, "")).encode() in call.body:
+                raise AwsError(*_CREATION_ERRORS[fault.name])
 
     def _has_failure(self, cluster: ClusterRecord) -> bool:
         return any(map(self._has_failed, cluster.hsms.values()))

@@ -20,6 +20,8 @@ from hsmctl.state.rules.observation import NEVER, Observation, Scope
 RETENTION = timedelta(days=90)
 """How long an HSM is remembered after it was last listed."""
 LONGEST_REPLACEMENT = timedelta(hours=1)
+FIRST_METRICS = timedelta(minutes=30)
+"""The time that a new HSM gets for its first values in CloudWatch."""
 _NOTE = "roster"
 _YOUNGER_LAST = (
     HsmState.DELETED,
@@ -103,6 +105,10 @@ class Roster:
     def find(self, hsm_id: str) -> SeenHsm | None:
         """Return what was seen of an HSM."""
         return next((seen for seen in self.hsms if seen.hsm_id == hsm_id), None)
+
+    def joined_since(self, moment: datetime) -> set[str]:
+        """Return the HSMs that are known to have begun to work after that time."""
+        return {seen.hsm_id for seen in self.hsms if seen.joined_after and seen.joined_after >= moment}
 
     def replacements(self) -> Iterator[tuple[SeenHsm, SeenHsm]]:
         """Yield each HSM that AWS has replaced, with its successor."""

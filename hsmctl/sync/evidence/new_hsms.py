@@ -18,8 +18,9 @@ from hsmctl.cluster.io.cloudtrail import AwsCloudTrail
 from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.connection import Connection
+from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.evidence.arrivals import FIRST_METRICS, recent_arrivals, seen_before, successors_by_metrics
+from hsmctl.sync.rules.evidence.arrivals import recent_arrivals, seen_before, successors_by_metrics
 
 
 def new_hsms(

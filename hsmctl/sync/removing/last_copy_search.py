@@ -12,12 +12,11 @@ from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.cluster.backups import Backups
-from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
+from hsmctl.cluster.rules.staying import HostView, HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
 from hsmctl.host.rules.user import HsmUser
@@ -95,6 +94,7 @@ class LastCopySearch:
             cluster=self._cluster,
             counts=self._read_counts(),
             failed_ids=self._failed_ids,
+            life=self._life,
             now=connection.clock.now(),
             observations=self._observations,
             problems=self._problems,
@@ -141,7 +141,7 @@ class LastCopySearch:
     @property
     def unchecked_staying(self) -> str:
         """Why the keys of the HSMs that stay are unknown without a stored login; empty if they are not."""
-        staying = staying_hsms(self._cluster, self._leaving, self._failed_ids)
+        staying = staying_hsms(self._cluster, self._leaving, self._life.lifeless_ids)
         if self._lists_keys or self._situation.were_keys_checked(staying):
             return ""
         return "hsmctl has no stored login, and no sync check has covered the other HSMs"
@@ -221,11 +221,9 @@ class LastCopySearch:
     def _read_state(self) -> None:
         """Read which HSMs have failed, and the observations, including this check's even if it could not be stored."""
         self._cluster = self._connection.account.cluster(self._cluster.cluster_id)
-        health = self._connection.use(SafetyChecks).unhealthy(self._cluster)
-        if isinstance(health, Failed):
-            self._failure = self._failure or str(health.error)
-            health = Ok(frozenset(self._report.evidence.unhealthy))
-        self._failed_ids = failed_hsm_ids(self._cluster, health.value)
+        self._life = self._read_life()
+        self._failure = self._failure or str(self._life.error or "")
+        self._failed_ids = failed_hsm_ids(self._cluster, self._life.failed_ids)
         now = self._connection.clock.now()
         observations: Sequence[Observation] = ()
         try:
@@ -237,21 +235,34 @@ class LastCopySearch:
         self._observations = observations
         self._problems = without_outdated_holders(open_problems(observations, self._cluster, now), observations)
 
+    def _read_life(self) -> HsmLife:
+        checks = self._connection.use(SafetyChecks)
+        evidence = self._report.evidence
+        if self._is_preview:
+            life = checks.failures(self._cluster)
+        elif host := evidence.host or evidence.failed_host:
+            life = checks.life_after_check(self._cluster, HostView(host, evidence.connected or 0))
+        else:
+            life = checks.life_after_check(self._cluster, None)
+        return replace(life, unhealthy_ids=frozenset(evidence.unhealthy)) if life.error else life
+
     def _uneven_problems(self) -> list[OpenProblem]:
         return uneven_copies(self._problems, self._report.evidence, len(self._leaving))
 
     def _is_shown(self, problem: OpenProblem) -> bool:
-        staying_ids = [hsm.hsm_id for hsm in staying_hsms(self._cluster, self._leaving, self._failed_ids)]
+        staying_ids = [hsm.hsm_id for hsm in staying_hsms(self._cluster, self._leaving, self._life.lifeless_ids)]
         if self._users_by_hsm and problem.finding.subject.topic is Topic.USERS:
             return user_remains(problem.finding.name, self._users_by_hsm, staying_ids, self._report.evidence)
-        return not is_at_risk(problem, self._leaving, staying_ids, self._connection.clock.now())
+        return not is_at_risk(
+            problem, self._leaving, staying_ids, self._connection.clock.now(), self._life.unnamed_count
+        )
 
     def _read_each_hsm(self, problems: Sequence[OpenProblem]) -> None:
         """Read the HSMs one by one and store the result. A login or host that has just failed is not tried again."""
         evidence = self._report.evidence
         topics = {problem.finding.subject.topic for problem in problems}
         self._obstacle = self._failure
-        if evidence.unhealthy and not evidence.reaches_all:
+        if self._life.failed_ids and not evidence.reaches_all:
             self._obstacle = "an ACTIVE HSM does not answer"
         if not self._lists_keys:
             read = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "each-hsm"})

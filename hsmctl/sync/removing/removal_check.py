@@ -10,7 +10,6 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm
-from hsmctl.base.evidence import Ok
 from hsmctl.base.secret import is_stored
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
@@ -110,13 +109,11 @@ class RemovalCheck(Service):
         )
 
     def failed_ids(self, cluster: Cluster, faulty: Hsm) -> frozenset[str]:
-        """Return the HSMs with keys that AWS reports as DEGRADED or unhealthy; raise if it is unknown for `faulty`."""
-        health = self.use(SafetyChecks).unhealthy(cluster)
-        if isinstance(health, Ok):
-            return failed_hsm_ids(cluster, health.value)
-        if not faulty.is_degraded_member:
-            raise health.error
-        return failed_hsm_ids(cluster, ())
+        """Return the HSMs with keys that are DEGRADED, unhealthy or mute; raise if that is unknown for `faulty`."""
+        life = self.use(SafetyChecks).failures(cluster)
+        if life.error and not faulty.is_degraded_member:
+            raise life.error
+        return failed_hsm_ids(cluster, life.failed_ids)
 
     def _recheck(self, started: datetime, planned: Precondition, results: StepResults) -> Precondition:
         """Repeat the check just before a deletion. If it rests on counts, they must be newer than the run."""
@@ -172,8 +169,10 @@ class RemovalCheck(Service):
         if not leaving or not has_keys(cluster):
             return RemovalRisks(basis="it holds no keys")
         is_only_hsm = inputs.is_last and leaving == ids_with_keys
-        if is_only_hsm and staying_hsms(cluster, (), self.use(SafetyChecks).known_unhealthy(cluster)):
-            return RemovalRisks(basis="the cluster is restored from its backup")
+        if is_only_hsm:
+            life = self.use(SafetyChecks).life(cluster)
+            if len(staying_hsms(cluster, (), life.lifeless_ids)) > life.unnamed_count:
+                return RemovalRisks(basis="the cluster is restored from its backup")
         search = LastCopySearch(
             self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm, is_plan=is_plan
         )

@@ -38,12 +38,13 @@ from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, add_steps, check_may_add, find_hsm, remove_steps, wait_step
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys
 from hsmctl.cluster.rules.scale import hsm_counts
+from hsmctl.cluster.rules.staying import HsmLife
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
+from hsmctl.state.rules.roster import FIRST_METRICS, LONGEST_REPLACEMENT
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.removing.holds import ClusterHolds
@@ -51,7 +52,6 @@ from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver, left_over_hsms
 from hsmctl.sync.rules.advice.situation import Situation, repaired_hsm
-from hsmctl.sync.rules.evidence.arrivals import FIRST_METRICS
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, format_deadline
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
@@ -153,7 +153,8 @@ class HsmRepairs(Service):
             last_copy = last_copy.postponed("the HSM is not deleted")
         if _is_urgent(faulty):
             hold_terms = replace(hold_terms, stops_only_step="yes")
-        steps += self._removal_steps(faulty, zone, last_copy, hold_terms, waivers)
+        life = guard.leaving.decision.life
+        steps += self._removal_steps(faulty, life, zone, last_copy, hold_terms, waivers)
         steps.append(_last_step(faulty.situation, hold_terms).with_inputs(_Ending(may_delete_own=_buys(faulty))))
         title = f"replace {hsm.hsm_id} of {cluster.cluster_id}"
         if faulty.has_failed or faulty.lacked_keys:
@@ -161,7 +162,7 @@ class HsmRepairs(Service):
         joining = 0 if faulty.replacements else 1
         without_quota = _wait_for_aws(hsm.hsm_id) if faulty.has_failed else ""
         plan = self.use(Hsms).plan_of_steps(
-            title, cluster, tuple(steps), joining=joining, leaving=[hsm], without_quota=without_quota
+            title, cluster, tuple(steps), joining=joining, leaving=[hsm], without_quota=without_quota, life=life
         )
         if joining:
             return replace(plan, cost="one more HSM until the deletion")
@@ -406,7 +407,13 @@ class HsmRepairs(Service):
         ), wait
 
     def _removal_steps(
-        self, faulty: FaultyHsm, new_zone: str | None, last_copy: Precondition, hold_terms: HoldTerms, waivers: Waivers
+        self,
+        faulty: FaultyHsm,
+        life: HsmLife,
+        new_zone: str | None,
+        last_copy: Precondition,
+        hold_terms: HoldTerms,
+        waivers: Waivers,
     ) -> tuple[Step, Step]:
         cluster = faulty.situation.cluster
         hsm = faulty.hsm
@@ -414,7 +421,7 @@ class HsmRepairs(Service):
         keep = Counter(hsm_counts(cluster)) + bought
         keep[hsm.zone] -= 1
         joining = bought + Counter(other.zone for other in _being_created(faulty))
-        removal = Removal(hsm_ids=frozenset({hsm.hsm_id}), keep=dict(keep), joining=dict(joining))
+        removal = Removal(hsm_ids=frozenset({hsm.hsm_id}), keep=dict(keep), joining=dict(joining), life=life)
         keys = [SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.ZONES]
         has_other_failure = len(faulty.situation.failed_hsms) > 1
         # A cluster of one HSM keeps its size, and beside another failure the last check demands two working HSMs.
@@ -423,7 +430,8 @@ class HsmRepairs(Service):
         settled, *checks = self.use(SafetyChecks).check_removal(cluster, removal, keys, waivers)
         if _being_created(faulty):
             settled = settled.postponed("the HSM is not deleted")
-        if _is_urgent(faulty) and (new_zone != hsm.zone or has_other_failure):  # applications need the new HSM anyway
+        if _is_urgent(faulty) and (new_zone != hsm.zone or has_other_failure or life.doubt):
+            # Applications need the new HSM anyway.
             checks = [check.postponed("the HSM is not deleted") for check in checks]
         last_copy = last_copy.with_inputs(CheckMarks(awaits_counts="", waits_for="the key check"))
         delete, wait_gone = remove_steps(cluster, [hsm], (settled, *checks, last_copy), bought)
@@ -448,7 +456,7 @@ class HsmRepairs(Service):
         if terms.fault is HsmFault.FAILED:
             if hsm.hsm_id in self.use(RemovalCheck).failed_ids(cluster, hsm):
                 return planned
-            why = "AWS no longer reports it as degraded or unhealthy"
+            why = "it is no longer known to have failed"
             raise Conflict(f"{hsm.hsm_id} is back", why, Command("sync check", cluster=cluster.cluster_id))
         guard = self.use(RemovalCheck).examine(cluster, hsm)
         is_faulty = _check_fault(guard)

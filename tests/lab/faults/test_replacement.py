@@ -97,4 +97,35 @@ def test_changes_are_refused_only_while_an_hsm_has_failed(lab):
 def test_a_full_quota_refuses_a_new_hsm(lab):
     lab.inject("quota-full")
     code, _ = refusal(lab.client, "create_hsm", ClusterId=lab.cluster_id, AvailabilityZone=ZONES[0])
-    assert code == "CloudHsmResourceLimitExceededException"
+    assert code == "CloudHsmServiceException"
+
+
+@pytest.mark.parametrize(
+    ("fault", "wanted"),
+    [
+        ("create-rejected", "CloudHsmServiceException"),
+        ("create-invalid", "CloudHsmInvalidRequestException"),
+        ("create-not-found", "CloudHsmResourceNotFoundException"),
+        ("create-denied", "CloudHsmAccessDeniedException"),
+    ],
+)
+def test_an_order_fails_once_with_each_documented_error(lab, fault, wanted):
+    lab.inject(fault)
+    code, _ = refusal(lab.client, "create_hsm", ClusterId=lab.cluster_id, AvailabilityZone=ZONES[0])
+    assert code == wanted
+    add_hsm(lab.client, lab.cluster_id, ZONES[0])
+    assert len(lab.hsms()) == 3
+
+
+def test_an_internal_failure_is_one_that_the_sdk_retries(lab):
+    lab.inject("create-failing")
+    answer = lab.client.create_hsm(ClusterId=lab.cluster_id, AvailabilityZone=ZONES[0])
+    assert answer["ResponseMetadata"]["RetryAttempts"] == 1
+
+
+def test_orders_keep_failing_only_in_the_zone_of_the_named_hsm(lab):
+    lab.inject("create-rejected", hsm=lab.first["HsmId"])
+    for _ in range(2):
+        refusal(lab.client, "create_hsm", ClusterId=lab.cluster_id, AvailabilityZone=ZONES[0])
+    add_hsm(lab.client, lab.cluster_id, ZONES[1])
+    assert len(lab.hsms()) == 3

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from support.world import CLUSTER, FakePlane, World
+from support.world import CLUSTER, HSMS, FakePlane, World
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Cluster
@@ -20,6 +20,9 @@ def opened(cluster: Cluster, folder: Path) -> tuple[World, Connection]:
     """A world with this cluster, and hsmctl connected to it."""
     outside = World(plane=FakePlane(cluster))
     outside.clients.versions = dict.fromkeys(outside.clients.hosts, "5.18.1")
+    outside.consoles.cluster.further_hsms = lambda: [
+        hsm.hsm_id for hsm in outside.plane.held[cluster.cluster_id].active_hsms[len(HSMS) :]
+    ]
     return outside, outside.hsmctl(folder=folder)
 
 

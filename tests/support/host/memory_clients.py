@@ -89,6 +89,8 @@ class MemoryCluster:
     """The path of the client certificate in every host's configuration."""
     down: dict[str, HsmctlError] = field(default_factory=dict)
     """The errors of client hosts that fail."""
+    further_hsms: Callable[[], Sequence[str]] = field(default=tuple)
+    """Other HSMs that a host is connected to, and that hold the same."""
     gate: LoginGate = field(default=lambda *_: nullcontext())
     """Stands around each login, as hsmctl's guard against refused passwords does on a real host."""
 
@@ -157,7 +159,7 @@ class MemorySession:
         self._user = user
 
     def hsms(self) -> tuple[HsmInfo, ...]:
-        return tuple(HsmInfo(serial=hsm) for hsm in self._cluster.reached())
+        return tuple(HsmInfo(serial=hsm) for hsm in (*self._cluster.reached(), *self._cluster.further_hsms()))
 
     def known_hsms(self) -> tuple[HsmInfo, ...]:
         return self.hsms()
@@ -344,7 +346,7 @@ class MemoryConsole:
         return "5.18.0"
 
     def hsms(self) -> tuple[HsmInfo, ...]:
-        return tuple(HsmInfo(serial=hsm) for hsm in self._cluster.reached())
+        return tuple(HsmInfo(serial=hsm) for hsm in (*self._cluster.reached(), *self._cluster.further_hsms()))
 
     def users(self) -> tuple[HsmUser, ...]:
         return self._cluster.listing()

@@ -8,16 +8,19 @@ from enum import StrEnum
 from functools import partial
 from random import Random
 
+from botocore.exceptions import ClientError
 from support.aws.memory_aws import CREATION_FAILED, FakePlane
 from support.model.timeline import DAY, MINUTE, Timeline, moment
 from support.model.true_cluster import TrueCluster
 from support.sample_cluster import REGION, ZONES, hsm, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
-from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.aws.errors import CloudHsmRefusal, aws_errors
 from hsmctl.base.errors import Conflict, Unreachable
 
 REPLACEMENT_TAKES = 5 * MINUTE
+INTERNAL_FAILURE = "CloudHsmInternalFailureException"
+SERVICE_ERROR = "CloudHsmServiceException"
 _ANSWER_SECONDS = 60
 """How long hsmctl waits for the answer to a change."""
 
@@ -54,6 +57,15 @@ class Mishaps:
     calls: int = field(default=0, compare=False)
 
 
+def _fail_order(code):
+    answer = {
+        "Error": {"Code": code, "Message": "The request was rejected."},
+        "ResponseMetadata": {"HTTPStatusCode": 500 if code == INTERNAL_FAILURE else 400},
+    }
+    with aws_errors("cloudhsm:CreateHsm"):
+        raise ClientError(answer, "CreateHsm")
+
+
 class Cloud(FakePlane):
     """Implements ControlPlane for the clusters `orders` and `billing`."""
 
@@ -75,6 +87,10 @@ class Cloud(FakePlane):
         self.backup_list = ()
         self.readings = set()
         self.refusing_zones = set()
+        self.order_errors = []
+        """The codes with which the next orders of HSMs fail."""
+        self.zone_errors = {}
+        """By zone, the code with which all orders fail."""
         self.configured = {}
         """By client host, addresses that only hsmctl changes. If empty, somebody keeps the hosts up to date."""
         self.successors = {}
@@ -121,6 +137,9 @@ class Cloud(FakePlane):
             self.purchases.append((step, self._deletions[cluster_id, zone]))
             self._start_creation(cluster_id, new_hsm)
 
+        if code := self.order_errors.pop(0) if self.order_errors else self.zone_errors.get(zone):
+            self.call()
+            _fail_order(code)
         self._send(accept)
         return new_hsm
 

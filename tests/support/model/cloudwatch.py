@@ -78,10 +78,17 @@ class CloudWatch:
         hsm = self._hsms(cluster_id).get(hsm_id)
         ended = self._clock.monotonic()
         for began, counts in reversed(hsm.counts if hsm else []):
-            if counts:
+            if counts and ended > hsm.measured_from and self._has_reported(cluster_id, hsm_id, metric):
                 return list(_reported(metric, int(ended // DAY * DAY // MINUTE), counts))
             ended = began
         return []
+
+    def _has_reported(self, cluster_id, hsm_id, metric):
+        """Whether the HSM's first value has arrived."""
+        hsm = self._hsms(cluster_id)[hsm_id]
+        first = max(hsm.counts[0][0], hsm.measured_from)
+        now = self._clock.monotonic()
+        return now - first > HOUR or bool(self._series(cluster_id, hsm_id, metric, first - MINUTE, now))
 
     def streams(self, cluster_id, since):
         self._check_logs()
@@ -124,7 +131,8 @@ class CloudWatch:
             is_dropped = habit and (minute + habit) % 20 == 0
             if changes and not is_dropped:
                 counts = None if hsm.is_unhealthy and metric == "HsmUnhealthy" else hsm.counts[changes - 1][1]
-                samples += _reported(metric, minute, counts)
+                if counts or not hsm.is_mute:
+                    samples += _reported(metric, minute, counts)
         return samples
 
 

@@ -61,6 +61,11 @@ def is_dead(scene):
     scene.cluster.set_dead(scene.faulty, is_dead=True)
 
 
+def is_mute(scene):
+    scene.cluster.hsms[scene.faulty].is_mute = True
+    is_dead(scene)
+
+
 def _leave_last_copy(cluster, hsm_id, name):
     """A dead HSM returns with it; otherwise no check could see it."""
     cluster.set_dead(hsm_id, is_dead=False)

@@ -43,6 +43,8 @@ class TrueHsm:
     is_dead: bool = False
     is_unhealthy: bool = False
     """Whether CloudWatch says so although the HSM still reports its counts."""
+    is_mute: bool = False
+    """Whether CloudWatch gets no value at all while the HSM is dead."""
     measured_from: float = LONG_AGO
     """When CloudWatch begins to get its values."""
     is_cut_off: bool = False

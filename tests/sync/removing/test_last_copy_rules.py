@@ -199,7 +199,7 @@ AFTER_A_BATCH = [100] * 10 + [150, 151, 152, 153] * 5
     ("evidence", "facts", "risks"),
     [
         pytest.param(ONE_HSM_DOWN, {"failed_ids": [A]}, 1, id="it is silent, and still counted"),
-        pytest.param(ONE_HSM_DOWN, {"failed_ids": [A], "now": NOW + timedelta(hours=1)}, 0, id="its counts have ended"),
+        pytest.param(ONE_HSM_DOWN, {"failed_ids": [A], "now": NOW + timedelta(hours=1)}, 1, id="its counts have ended"),
         pytest.param(replace(WHOLE_CLUSTER, keys=None), {}, 1, id="its keys were not listed now"),
         pytest.param(WHOLE_CLUSTER, {}, 0, id="a listing of every key overrules counts"),
     ],

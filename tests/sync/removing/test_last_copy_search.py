@@ -81,6 +81,7 @@ def last_copy_check(world, context):
     """Plan to remove the second HSM, and return the check for a last copy."""
     connection = world.hsmctl(context)
     plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), [SICK], {})
+    world.consoles.connections = 0
     steps = connection.use(RemovalCheck).add_last_copy_check(plan, {}).steps
     return next(check for step in steps for check in step.preconditions if check.key == SafetyCheck.LAST_COPY)
 

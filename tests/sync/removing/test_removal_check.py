@@ -593,7 +593,7 @@ def test_they_refuse_the_plan_if_the_leaving_hsm_has_failed(doubted, stored):
 
 def test_a_certain_lead_over_one_hsm_is_in_the_plan(doubted, stored):
     doubted.estate.keys = dict.fromkeys(HSMS, (9.0,) * 20) | {HSMS[2]: (8.0,) * 20}
-    assert "another HSM counts fewer keys" in planned(doubted, stored, f"hsm remove {SICK} {WIDE}").out
+    assert "than an HSM that remains" in planned(doubted, stored, f"hsm remove {SICK} {WIDE}").out
 
 
 def test_a_dry_run_says_that_newer_counts_are_still_to_be_checked(world, stored):

@@ -51,7 +51,7 @@ def test_a_lead_over_only_one_hsm_is_a_doubt():
     ("older_lag", "new_counts", "is_ahead"),
     [
         pytest.param(5, [39, 36], True, id="the new HSM is behind too, by less in one minute"),
-        pytest.param(5, [42, 43], False, id="the new HSM is level"),
+        pytest.param(5, [42, 43], True, id="the new HSM is level"),
         pytest.param(0, [39, 36], False, id="only the new HSM is behind"),
     ],
 )

@@ -54,8 +54,11 @@ def test_a_surplus_of_unlisted_keys_comes_first_even_with_the_override(tmp_path,
     assert ran.out.count("would destroy") == 1
 
 
-def test_another_hsm_is_not_suspected(tmp_path):
-    assert world_after(tmp_path, miss_counted_key).run("hsm", "remove", FIRST, *UNEQUAL).code == ExitCode.OK
+def test_another_hsm_stays_too_because_it_counts_more_than_the_faulty_one(tmp_path):
+    refused = world_after(tmp_path, miss_counted_key).run("hsm", "remove", FIRST, *UNEQUAL)
+    assert refused.code == ExitCode.CONFLICT
+    assert f"{FIRST} counts more keys of payments than an HSM that remains" in refused.out
+    assert "has already missed a key" not in refused.out
 
 
 def test_it_counts_that_the_user_may_own_keys_although_aws_counts_none(tmp_path):
@@ -79,7 +82,7 @@ def test_the_advised_command_for_the_password_clears_the_refusal(tmp_path):
 
 
 def test_it_is_checked_again_before_the_deletion(tmp_path):
-    world = world_after(tmp_path, lambda world: change_count(world, FIRST, -1))
+    world = world_after(tmp_path, lambda world: world.estate.without_metrics.add(FIRST))
     append = world.journal.append
 
     def start_and_lose_a_key(kind, fields):

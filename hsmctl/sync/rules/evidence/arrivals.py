@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from hsmctl.aws.metrics import Samples
 from hsmctl.state.rules.observation import Method, Observation
-from hsmctl.state.rules.roster import Roster
-
-FIRST_METRICS = timedelta(minutes=30)
-"""The time that a new HSM gets for its first values in CloudWatch."""
+from hsmctl.state.rules.roster import FIRST_METRICS, Roster
 
 
 def recent_arrivals(

@@ -1,6 +1,6 @@
 """Decides whether deleting some HSMs may destroy the last copy of a key or user. Every command and the advice ask here.
 
-    no HSM stays                                                   at risk
+    no HSM with a sign of life stays                               at risk
     a listed key or user is not shown on an HSM that stays         at risk (`listed_copies.py`)
     the HSM counts more keys, or more users that nobody listed     at risk, unless known deletions explain that
     it is ahead or has missed a key, and some keys are unlisted    at risk
@@ -22,7 +22,7 @@ from hsmctl.aws.metrics import Samples
 from hsmctl.base.text_format import instant, pluralize, printable
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before, newest_ready
-from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import NEVER, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
@@ -61,6 +61,7 @@ class RemovalDecision:
     counts: Mapping[str, RemovalCounts]
     """For each leaving HSM. The HSM that a parked cluster deletes last is not among them: its backup stays."""
     failed_ids: Collection[str]
+    life: HsmLife = field(default_factory=HsmLife)
     now: datetime
     observations: Sequence[Observation]
     problems: Sequence[OpenProblem]
@@ -78,7 +79,9 @@ class RemovalDecision:
     @cached_property
     def staying_ids(self) -> set[str]:
         """The HSMs on which the keys must be."""
-        return {hsm.hsm_id for hsm in staying_hsms(self.cluster, self.counts, self.failed_ids)}
+        return {
+            hsm.hsm_id for hsm in staying_hsms(self.cluster, self.counts, {*self.failed_ids, *self.life.doubtful_ids})
+        }
 
     @cached_property
     def unshown(self) -> Sequence[OpenProblem]:
@@ -115,8 +118,10 @@ class RemovalDecision:
 
     def copies_at_risk(self, began: datetime) -> Iterator[CopyAtRisk]:
         """Yield what may be lost. A problem from before the search `began` is shown with its time."""
-        if not self.staying_ids and not self.gains_hsm:
+        if len(self.staying_ids) <= self.life.unnamed_count and not self.gains_hsm:
             says = "no working HSM would be left to keep the keys or to back them up"
+            if self.life.doubt:
+                says = f"{self.life.doubt}; then {says}"
             yield CopyAtRisk(self.cluster.cluster_id, says, is_unlisted=True)
         for hsm in self.hsms:
             yield from hsm.copies_at_risk()
@@ -154,7 +159,7 @@ class LeavingHsm:
             says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
         elif self._is_ahead:
-            says = f"{hsm_id} counts more keys{of_owners} than each HSM that can be compared with it"
+            says = f"{hsm_id} counts more keys{of_owners} than an HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         yield from self._hidden_copies()
         if owners is not None and self.has_missed_key:
@@ -224,7 +229,7 @@ class LeavingHsm:
 
     @property
     def has_failed(self) -> bool:
-        """Whether AWS reports it as DEGRADED or unhealthy."""
+        """Whether it is DEGRADED, unhealthy or mute."""
         return self.hsm_id in self.decision.failed_ids
 
     @property
@@ -300,9 +305,8 @@ class LeavingHsm:
 
     @property
     def _is_ahead(self) -> bool:
-        """Whether it may have a surplus that one HSM cannot show. A silent HSM's counts must be able to clear that."""
-        has_final_counts = self.is_silent and not self.is_counted
-        return self.unlisted.is_ahead and not (self._are_all_keys_listed or has_final_counts)
+        """Whether it counts more keys than one HSM that stays, so that even a level one may lack a key that it has."""
+        return self.unlisted.is_ahead and not self._are_all_keys_listed
 
     @property
     def _are_all_keys_listed(self) -> bool:

@@ -76,7 +76,9 @@ def without_outdated_holders(problems: Sequence[OpenProblem], observations: Sequ
     return current_problems
 
 
-def is_at_risk(problem: OpenProblem, leaving: Collection[str], staying: Collection[str], now: datetime) -> bool:
+def is_at_risk(
+    problem: OpenProblem, leaving: Collection[str], staying: Collection[str], now: datetime, unnamed_dead: int = 0
+) -> bool:
     """Return whether the removal may lose the uneven key or user of this problem.
 
     The key or user is at risk in four cases:
@@ -89,7 +91,7 @@ def is_at_risk(problem: OpenProblem, leaving: Collection[str], staying: Collecti
     cleared of that if it was read with the usual value. If the reading found the key missing somewhere (`is_partial`),
     an HSM that lacks it or was not read is cleared too.
 
-    4. No HSM that stays is a holder.
+    4. No HSM that stays is a holder, or no more than may be dead (`unnamed_dead`).
 
     For example, a reading finds a key on A and B but not on C. Removing A is safe, and removing A and B is not.
     """
@@ -109,7 +111,7 @@ def is_at_risk(problem: OpenProblem, leaving: Collection[str], staying: Collecti
         # The reading overrules the counts, except for HSMs that joined later. A holder that the counts now suspect may
         # have lost the key since the reading.
         holders = (holders - read_hsms) | ({*reading.holders} - {*problem.finding.hsms})
-    return holders.isdisjoint(staying)
+    return len(holders.intersection(staying)) <= unnamed_dead
 
 
 def user_remains(

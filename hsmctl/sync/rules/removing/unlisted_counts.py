@@ -26,7 +26,7 @@ class UnlistedCounts:
     surplus: int = 0
     """How many more it has than each of them."""
     is_ahead: bool = False
-    """Whether it has more than each of them whose counts could show that. Those of a new HSM may not."""
+    """Whether it has more than one of them."""
     doubt: str = ""
     """Why the numbers do not rule a surplus out; empty if they do."""
     smallest: int = 1
@@ -81,10 +81,9 @@ def compare_unlisted(
     may_lead = not is_plan and any(lead.is_doubtful for lead in leads)
     may_lag = not is_plan and any(lag.is_doubtful for lag in lags)
     smallest = min(lead.smallest for lead in leads)
-    is_level_with_one = any(not (lead.size or lead.is_doubtful) and lead.smallest <= shown_lead for lead in leads)
     return UnlistedCounts(
         surplus=min(lead.size for lead in leads),
-        is_ahead=shown_lead > 0 and not is_level_with_one,
+        is_ahead=shown_lead > 0,
         doubt=f"another HSM counts fewer keys than {leaving_id}" if shown_lead or may_lead else "",
         smallest=smallest,
         is_behind=any(lag.size for lag in lags) or may_lag,

@@ -1,0 +1,76 @@
+"""Asks the client hosts how many HSMs they reach, as a sign of those HSMs' life. It needs no login."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+
+from hsmctl.aws.cluster import Cluster
+from hsmctl.base.errors import DeviceError, Unreachable
+from hsmctl.base.evidence import Ok
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.time_limit import seconds_left
+from hsmctl.cluster.rules.staying import HostView
+from hsmctl.connection import Service
+from hsmctl.host.rules.skipped_hosts import is_cut_short
+
+_ROUND: ContextVar[dict[object, HostView | None]] = ContextVar("host_views")
+
+
+class HostViews(Service):
+    """A host that does not answer, or has a fault of its own, is no source and raises no error."""
+
+    @contextmanager
+    def one_round(self) -> Iterator[None]:
+        """Let the checks inside the `with` block share an answer, as those of a plan do."""
+        reset_token = _ROUND.set({})
+        try:
+            yield
+        finally:
+            _ROUND.reset(reset_token)
+
+    def shared(self, cluster: Cluster, expected: int) -> HostView | None:
+        """Like `best`, but ask only once for a plan, or for a round of checks."""
+        question = ("host view", cluster.cluster_id, cluster.hsms, expected)
+        answers = _ROUND.get({})
+        if question not in answers:
+            answers[question] = self.account.read_once(question, partial(self.best, cluster, expected))
+        return answers[question]
+
+    def best(self, cluster: Cluster, expected: int) -> HostView | None:
+        """Return the view of the sound host that reaches most HSMs; one that reaches the `expected` number will do."""
+        hosts = self.connection.host_names(cluster)
+        deadline = self.clock.monotonic() + seconds_left() / 2
+        views = []
+        for some_hosts in filter(None, (hosts[:1], hosts[1:])):
+            for _, answer in fan_out(some_hosts, partial(self._ask, cluster), clock=self.clock, deadline=deadline):
+                if isinstance(answer, Ok) and answer.value:
+                    if answer.value.connected >= expected:
+                        return answer.value
+                    views.append(answer.value)
+        return max(self._unblocked(cluster, views), key=lambda view: view.connected, default=None)
+
+    def _ask(self, cluster: Cluster, host: str) -> HostView | None:
+        """Raise for a host that does not answer, lacks the cluster's addresses or trusts another CA."""
+        with self.connection.console.open(cluster.cluster_id, host) as console:
+            try:
+                return HostView(host, len(console.hsms()))
+            except (Unreachable, DeviceError) as error:
+                if is_cut_short(error, has_time_left=seconds_left() > 0):
+                    raise
+            entry = console.configuration().entry_for(cluster.cluster_id)
+            configured = {*entry.addresses} if entry else set()
+            # A client learns of the other HSMs from the first that answers, so this one has tried only those it knows.
+            has_tried_all = all(configured & {hsm.address, hsm.address6} for hsm in cluster.active_hsms)
+            return HostView(host, 0) if has_tried_all else None
+
+    def _unblocked(self, cluster: Cluster, views: Sequence[HostView]) -> list[HostView]:
+        """Leave out the hosts that the network's configuration keeps from an HSM."""
+        if not views:
+            return []
+        from hsmctl.net.client_paths import ClientPathReader  # slow to import
+
+        blocked_hosts = self.use(ClientPathReader).blocked_clients(cluster)
+        return [view for view in views if view.host not in blocked_hosts]
