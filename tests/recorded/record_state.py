@@ -25,6 +25,8 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
     repair/       the state folder of a `hsm replace --repair` that was killed before its deletion, and its lab
     dead/         a lab with a dead HSM that has the last copy of a key, and the state folder of the machine that has
                   changed a password without it, and has noted its last counts in a refused repair
+    owners/       a lab in which AWS has replaced an HSM, and a team whose machines have found a wrong CA (`monitor`,
+                  which has the roster), a refused password of their own (`laptop`) and a wrong CA on `local` (`runner`)
     config.toml   a configuration with every key
 """
 
@@ -65,7 +67,12 @@ REPAIR = ENVIRONMENT | {
     "HSMCTL_LAB_HOME": str(HOME / "repair" / "lab"),
 }
 DEAD = ENVIRONMENT | {"HSMCTL_STATE_HOME": str(HOME / "dead" / "state"), "HSMCTL_LAB_HOME": str(HOME / "dead" / "lab")}
-LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD)
+OWNERS = ENVIRONMENT | {
+    "HSMCTL_STATE_HOME": str(HOME / "owners" / "monitor"),
+    "HSMCTL_LAB_HOME": str(HOME / "owners" / "lab"),
+    "HSMCTL_SHARED_STATE": lab_bucket.URL,
+}
+LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD, OWNERS)
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
@@ -86,6 +93,7 @@ def main() -> None:
     HOME.mkdir(mode=0o700)
     try:
         shutil.copy(CONFIG, HOME)
+        leave_owned_findings(program)
         begin_repair(program)
         leave_dead_hsm(program)
         leave_incident(program)
@@ -225,6 +233,28 @@ def leave_incident(program: list[str]) -> None:
     run(program, "lab", "down", env=INCIDENT)
 
 
+def leave_owned_findings(program: list[str]) -> None:
+    """Leave a finding of a host, of another machine's `local` and of one machine's password, and a roster."""
+    folder = HOME / "owners"
+    laptop = OWNERS | {"HSMCTL_STATE_HOME": str(folder / "laptop")}
+    runner = OWNERS | {"HSMCTL_STATE_HOME": str(folder / "runner")}
+    run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=OWNERS)
+    hsm = run(program, "hsm", "list", "-o", "name", env=OWNERS).split()[-1]
+    run(program, "lab", "fault", "inject", "hsm-replaced", "--hsm", hsm, env=OWNERS)
+    run(program, "hsm", "wait", env=OWNERS)
+    run(program, "sync", "check", "--via", "login", env=OWNERS)
+    password_file = folder / "lab" / "secrets" / "ops_cu"
+    password = password_file.read_text()
+    password_file.write_text("wrong-on-purpose")
+    run(program, "sync", "check", "--via", "login", codes=range(1, 7), env=laptop)
+    password_file.write_text(password)
+    run(program, "lab", "fault", "inject", "client-ca", env=OWNERS)
+    run(program, "client", "check", "app1", codes=(1,), env=OWNERS)
+    run(program, "client", "check", "local", codes=(1,), env=runner)
+    lab_bucket.LabBucket(run(program, "lab", "env", env=OWNERS)).save(folder / "bucket")
+    run(program, "lab", "down", env=OWNERS)
+
+
 def begin_repair(program: list[str]) -> None:
     """Leave the repair of an HSM that lacks a key, with its hold and its new HSM."""
     run(program, "lab", "up", "--hsms", "2", "--azs", "2", "--seed-keys", "2", env=REPAIR)
@@ -329,7 +359,7 @@ def interrupt(command: list[str], env: Mapping[str, str], journal: Callable[[], 
 
 def keep(target: Path, *ours: str) -> None:
     """Copy what was written, with neutral paths of the program; each lab as an archive, which keeps modes."""
-    caches = ("ui-last-*", "network-*", "key-labels", "key-names", "rosters")
+    caches = ("ui-last-*", "network-*", "key-labels", "key-names")
     left = shutil.ignore_patterns("*.lock", "lock", "*.log", "known_hosts", "signer.pem", *caches)
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(HOME, target, ignore=left)

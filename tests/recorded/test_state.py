@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -22,16 +23,21 @@ from recorded.stored_copy import (
 )
 from support.command_run import hsmctl
 from support.integration.service_world import HostFile, MemoryServiceHost
+from support.sample_cluster import three_hsms
 from support.world import World
 
 from hsmctl.integration.io.shell_host import ServiceHosts
 from hsmctl.screens.state.settings.preferences import PreferencesFile
 from hsmctl.state.io.history_file import SqliteHistory
+from hsmctl.state.io.roster_files import RosterFiles
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.certificates import CertificateKind, certificate_readings
 from hsmctl.state.rules.lost_keys import is_lost_key
+from hsmctl.state.rules.memory_file import unpack_memory
+from hsmctl.state.rules.observation import Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
+from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.evidence.stored_findings import from_details, to_details
 
 pytestmark = pytest.mark.extended
@@ -104,6 +110,33 @@ def test_a_password_that_has_missed_an_hsm_stays_a_problem(stored: Player) -> No
     history = SqliteHistory(state / "history.sqlite")
     problems = unclosed_problems(recall(history, ceremony.name, datetime.now(UTC)).observations)
     assert [problem.finding.name for problem in problems if problem.finding.cause == PARTIAL_PASSWORD] == ["sam"]
+
+
+@pytest.mark.parametrize("stored", stored_since("0.8.0"), indirect=True, ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    ("machine", "problems"),
+    [
+        ("monitor", {("app1", Whose.HOST)}),
+        ("laptop", {("login", Whose.OBSERVER)}),
+        ("runner", {("app1", Whose.HOST), ("local", Whose.HOST)}),
+    ],
+)
+def test_the_owners_of_findings_are_read(stored: Player, machine: str, problems: set) -> None:
+    state = stored.folder / "owners" / machine
+    (shared,) = (stored.folder / "owners" / "bucket").rglob("observations/*.json.gz")
+    memory = recall(SqliteHistory(state / "history.sqlite"), shared.name.partition(".")[0], datetime.now(UTC))
+    findings = [problem.finding for problem in unclosed_problems(memory.observations)]
+    assert {(finding.name, finding.whose) for finding in findings} == problems
+
+
+@pytest.mark.parametrize("stored", stored_since("0.8.0"), indirect=True, ids=lambda path: path.name)
+def test_the_roster_knows_the_hsm_that_aws_has_replaced(stored: Player) -> None:
+    (shared,) = (stored.folder / "owners" / "bucket").rglob("observations/*.json.gz")
+    cluster = replace(three_hsms(), cluster_id=shared.name.partition(".")[0], region="us-east-1")
+    noted = Roster().with_notes(unpack_memory(shared.read_bytes()).observations)
+    own = RosterFiles(stored.folder / "owners" / "monitor" / "rosters").of(cluster)
+    assert len(list(noted.replacements())) == 1
+    assert len(list(own.replacements())) == 1
 
 
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
