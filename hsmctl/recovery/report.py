@@ -19,7 +19,6 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
 from hsmctl.cluster.io.security_groups import AwsClusterGroups
 from hsmctl.cluster.parked import ParkedClusters
-from hsmctl.cluster.rules.backup import newest_ready
 from hsmctl.cluster.rules.past_drills import (
     DRILL_RECORD_KIND,
     PastDrill,
@@ -27,6 +26,7 @@ from hsmctl.cluster.rules.past_drills import (
     unresolved_failure,
     without_failed_backups,
 )
+from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.connection import Service
 from hsmctl.recovery.io.account import AwsRecoveryAccount
 from hsmctl.recovery.manifests import Manifests
