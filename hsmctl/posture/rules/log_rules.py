@@ -75,7 +75,7 @@ def _judge_silence(hsm_id: str, group: AuditLogGroup, facts: ClusterFacts) -> It
         return
     unlogged = [login for login in facts.logins.value if login - last_entry > _STREAM_TIME_DELAY]
     if overdue := [login for login in unlogged if facts.at - login > _STREAM_TIME_DELAY]:
-        yield broken(f"{silence}, although hsmctl logged in {age(facts.at, max(overdue))} ago", hsm_id, SERVICE_ROLE)
+        yield broken(f"{silence}, despite a login {age(facts.at, max(overdue))} ago", hsm_id, SERVICE_ROLE)
     elif unlogged:
         again = Command("posture check", cluster=facts.cluster.cluster_id, options={"--rule": "LG-04"})
         says = f"{silence}; the login of {age(facts.at, max(unlogged))} ago may still arrive"
