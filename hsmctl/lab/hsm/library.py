@@ -353,7 +353,10 @@ class EmulatedLibrary:
         self._log_certificate("SetAttributeValues", handle, attributes=attributes)
 
     def _begin_search(self, session: int, address: int, count: int) -> None:
-        """Emulate C_FindObjectsInit. As on CloudHSM, it also finds the public keys and certificates of other users."""
+        """Emulate C_FindObjectsInit. As on CloudHSM, it also finds the public keys and certificates of other users.
+
+        With certificate storage off, it finds no certificates. UNCONFIRMED: that such a search succeeds.
+        """
         template = template_at(address, count)
         if b"" in (template.get(Cka.LABEL), template.get(Cka.ID)):  # UNCONFIRMED: reported for a label, with SDK 2
             raise CallFailed(EmulatedCkr.TEMPLATE_INCONSISTENT)
@@ -367,7 +370,10 @@ class EmulatedLibrary:
             foreign += self._public_keys_of_others(
                 session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES}
             )
-        if object_class in (None, CERTIFICATE):
+        if object_class in (None, CERTIFICATE) and not self._cluster.settings.certificate_storage:
+            hidden = set(self._find(session, {**template, Cka.CLASS: pack_ulongs(CERTIFICATE), Cka.TOKEN: YES}))
+            self._search_results[session] = [handle for handle in self._search_results[session] if handle not in hidden]
+        elif object_class in (None, CERTIFICATE):
             for other_session in self._others(slot):
                 foreign += self._find(other_session, {**template, Cka.CLASS: pack_ulongs(CERTIFICATE), Cka.TOKEN: YES})
         self._foreign_objects.setdefault(slot, set()).update(foreign)

@@ -29,7 +29,7 @@ from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.administration import Administration
 from hsmctl.lab.hsm.connection import ClientConnection
 from hsmctl.lab.hsm.library_templates import CERTIFICATE
-from hsmctl.lab.hsm.policy import Enforcement
+from hsmctl.lab.hsm.policy import Enforcement, PolicyAnchor
 from hsmctl.lab.network.packet_filter import block_clients, lab_address, unblock_clients
 
 PORT = 2223
@@ -65,6 +65,10 @@ class HsmListener:
         self._listening: socket.socket | None = None
         self._connections_without_mtls: set[nested_tls.Stream] = set()
         """Connections without a client certificate, except those of the lab itself."""
+        self._anchors_of: dict[nested_tls.Stream, set[str]] = {}
+        """For each connection with a client certificate, the trust anchors that may have issued it."""
+        self._served = threading.local()
+        """Has the `stream` of the thread's own connection."""
         self._count_lock = threading.Lock()
         self.connections = 0
         """The number of open connections."""
@@ -96,7 +100,8 @@ class HsmListener:
         """Load the certificate of the inner TLS layer and the trust anchors from the folder.
 
         With mTLS enforcement, connections without a client certificate are closed
-        (cloudhsm_cli-cluster-mtls-set-enforcement), except those of the lab itself.
+        (cloudhsm_cli-cluster-mtls-set-enforcement), except those of the lab itself. So are those whose trust anchor is
+        gone (cloudhsm_cli-cluster-mtls-deregister-trust-anchor). UNCONFIRMED: the remover gets its answer first.
         """
         folder = self._node.folder
         policies = self._hsm.policies
@@ -111,6 +116,14 @@ class HsmListener:
         if enforced:
             for connection in tuple(self._connections_without_mtls):
                 connection.close()
+        for connection in tuple(self._anchors_of):
+            if connection is not getattr(self._served, "stream", None):
+                self._drop_if_untrusted(connection)
+
+    def _drop_if_untrusted(self, stream: nested_tls.Stream) -> None:
+        anchors = self._anchors_of.get(stream)
+        if anchors and anchors.isdisjoint(anchor.certificate for anchor in self._hsm.policies.anchors):
+            stream.close()
 
     def start(self) -> None:
         """Start to accept connections.
@@ -166,15 +179,35 @@ class HsmListener:
         return host_of_connection(lab, connection.getpeername()[1], PORT) in self._blocked_hosts
 
     def _serve(self, stream: nested_tls.Stream, *, from_lab: bool) -> None:
-        """Answer requests until the client disconnects or mTLS enforcement closes the connection."""
-        mutual = stream.peer_certificate is not None
-        if not (mutual or from_lab):
+        """Answer requests until the client disconnects or a change of the mTLS policy closes the connection."""
+        self._served.stream = stream
+        certificate = stream.peer_certificate
+        if certificate:
+            self._anchors_of[stream] = _issuing_anchors(certificate, self._hsm.policies.anchors)
+        elif not from_lab:
             self._connections_without_mtls.add(stream)
+
+        def write(data: bytes) -> None:
+            stream.write(data)
+            self._drop_if_untrusted(stream)
+
         try:
-            handler = _ConnectionHandler(self._hsm, stream.write, mutual=mutual)
+            handler = _ConnectionHandler(self._hsm, write, mutual=bool(certificate))
             serve(stream.read_exactly, handler.write, handler.conversation)
         finally:
             self._connections_without_mtls.discard(stream)
+            self._anchors_of.pop(stream, None)
+
+
+def _issuing_anchors(der: bytes, anchors: Sequence[PolicyAnchor]) -> set[str]:
+    """Return the trust anchors with the issuer of a client's certificate; all, if that is an intermediate CA."""
+    from cryptography import x509  # imported on first use, to keep idle HSMs small
+
+    from hsmctl.base.certificate_signatures import is_issued_by
+
+    certificate = x509.load_der_x509_certificate(der)
+    chains = {anchor.certificate: x509.load_pem_x509_certificates(anchor.certificate.encode()) for anchor in anchors}
+    return {pem for pem, chain in chains.items() if any(is_issued_by(certificate, ca) for ca in chain)} or set(chains)
 
 
 class _ConnectionHandler:

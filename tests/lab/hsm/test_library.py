@@ -144,6 +144,14 @@ def test_one_hsm_fails_the_key_availability_check(hsm, token):
         token.objects.create(AES)
 
 
+def test_no_search_finds_a_certificate_with_storage_off(hsm, token):
+    certificate = token.objects.create(CERTIFICATE)
+    with client_settings(hsm, "--disable-certificate-storage"):
+        found = (*token.objects.find({"class": 1}), *token.objects.find({"label": b"cert"}), *token.inventory().keys)
+    token.objects.destroy(certificate)
+    assert certificate not in found
+
+
 def test_certificate_storage_can_be_off_and_has_a_rate(hsm, token):
     with client_settings(hsm, "--disable-certificate-storage"), refused("FUNCTION_FAILED"):
         token.objects.create(CERTIFICATE)
