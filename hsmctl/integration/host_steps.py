@@ -18,7 +18,7 @@ from hsmctl.change.rules.plan import Step
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
-from hsmctl.integration.records import check_no_clash, note_certificates, read_records
+from hsmctl.integration.records import as_served, check_no_clash, note_certificates, read_records
 from hsmctl.integration.rules.deletion_warnings import APPLIED, REMOVED, journal_fields
 from hsmctl.integration.rules.file_parts import OwnFile, edits_to_preserve, file_changes
 from hsmctl.integration.rules.files import (
@@ -213,7 +213,8 @@ class ServiceHostStep:
         cluster_ids = {integration.cluster_id for integration in (self.change.before, self.change.after) if integration}
         for cluster_id in cluster_ids - {""}:
             with suppress(HsmctlError):  # the change is complete, even if another record cannot be read
-                note_certificates(self.connection, cluster_id, host_name, read_records(self.host, host_name))
+                served = as_served(self.host, read_records(self.host, host_name))
+                note_certificates(self.connection, cluster_id, host_name, served)
 
     def _is_service_needed(self) -> bool:
         """Return whether the service is running, and was started since the plan or serves other sites."""

@@ -81,6 +81,8 @@ class KeyPlanner:
     options: IntegrationOptions
     before: Integration | None
     """The installed integration, whose certificates supply the options that are left out."""
+    served_pem: str = ""
+    """What the certificate files of that integration hold."""
 
     def choose_keys(self, integration: Integration) -> Integration:
         """Return the integration with the keys of `--key` and `--generate`, or else with the keys that it has.
@@ -200,7 +202,10 @@ class KeyPlanner:
         return replace(key, certificate=installed_key.certificate, root=installed_key.root)
 
     def _attach_certificate_from_files(self, key: ServiceKey) -> ServiceKey:
-        """Return the key with the matching certificate of `--cert` that expires last, and with its issuers."""
+        """Return the key with the matching certificate of `--cert` that expires last, and with its issuers.
+
+        A CA often delivers a renewed certificate alone, so installed issuers are kept where the files lack one.
+        """
         files = self.options.certificates.files
         supplied = [
             certificate
@@ -211,7 +216,8 @@ class KeyPlanner:
         if matching := [certificate for certificate in supplied if certificate.public_key == public_key]:
             longest_valid = max(matching, key=lambda certificate: certificate.not_after)
             issuers = "".join(certificate.pem for certificate in supplied if certificate not in matching)
-            return attach_chain(key, longest_valid.pem, issuers, self.connection.clock.now())
+            installed = self.served_pem + _issuers(self.before)
+            return attach_chain(key, longest_valid.pem, issuers, installed, self.connection.clock.now())
         why = f"every certificate in {', '.join(files)} belongs to another key"
         raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
 

@@ -31,7 +31,7 @@ from hsmctl.integration.key_steps import (
     ServiceKeyStep,
     generated_label,
 )
-from hsmctl.integration.records import IntegrationRecords, check_no_clash, read_records
+from hsmctl.integration.records import IntegrationRecords, as_served, check_no_clash, read_records
 from hsmctl.integration.rules import oracle
 from hsmctl.integration.rules.file_parts import differences, file_changes
 from hsmctl.integration.rules.files import NO_FILE_REPLACED, foreign_files, foreign_finding, own_parts, parts_of
@@ -89,8 +89,10 @@ class IntegrationPlans(Service):
             check_no_clash(integration, host_records)
             service_keys = open_keys(self.connection, integration, options.password_file)
             new_labels = (generated_label(integration, kind) for kind in options.generate)
+            served = as_served(host, [before]) if before and options.certificates.files else ()
+            served_pem = "".join(key.certificate for installed in served for key in installed.keys)
             key_planner = KeyPlanner(
-                self.connection, service_keys.with_names((*options.keys, *new_labels)), options, before
+                self.connection, service_keys.with_names((*options.keys, *new_labels)), options, before, served_pem
             )
             integration = key_planner.choose_keys(_verify_login(integration, key_planner.hsm))
             change = IntegrationChange(integration=integration, before=before, password_file=options.password_file)

@@ -20,7 +20,8 @@ from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection, Service
 from hsmctl.integration.io.shell_host import ServiceHost, ServiceHosts
-from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, Product, parse_record
+from hsmctl.integration.rules.host import HostFile
+from hsmctl.integration.rules.integration import FOLDER, RECORD, Integration, Product, ServiceKey, parse_record
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,9 +40,17 @@ class IntegrationRecords(Service):
         """Read the integrations of these hosts in parallel; without `hosts`, read those of all client hosts."""
         names = tuple(dict.fromkeys(hosts)) or self._host_names()
         clock = self.clock
-        outcomes = dict(fan_out(names, self._read_host, clock=clock))
+        served: dict[str, Sequence[Integration]] = {}
+
+        def read_host(name: str) -> tuple[Integration, ...]:
+            with self.use(ServiceHosts).open(name) as host:
+                records = read_records(host, name)
+                served[name] = as_served(host, records)
+                return records
+
+        outcomes = dict(fan_out(names, read_host, clock=clock))
         ordered = [(name, outcomes[name]) for name in names]
-        self._note_certificates({name: outcome.value for name, outcome in ordered if not isinstance(outcome, Failed)})
+        self._note_certificates({name: served[name] for name, outcome in ordered if not isinstance(outcome, Failed)})
         return IntegrationListing(
             tuple(
                 integration
@@ -113,6 +122,18 @@ def read_records(host: ServiceHost, host_name: str) -> tuple[Integration, ...]:
         for path, integration in by_path.items()
         if integration.path(RECORD) == path
     )
+
+
+def as_served(host: ServiceHost, records: Sequence[Integration]) -> list[Integration]:
+    """Return the integrations with the certificates that their files hold now, which somebody may have replaced."""
+    paths = [record.path(f"{key.kind}.crt") for record in records for key in record.keys if key.certificate]
+    files = host.files.read(paths) if paths else {}
+
+    def with_file(record: Integration, key: ServiceKey) -> ServiceKey:
+        content = files.get(record.path(f"{key.kind}.crt"), HostFile()).content
+        return replace(key, certificate=content) if "-----END CERTIFICATE-----" in content else key
+
+    return [replace(record, keys=tuple(with_file(record, key) for key in record.keys)) for record in records]
 
 
 def check_no_clash(integration: Integration, host_records: Sequence[Integration]) -> None:

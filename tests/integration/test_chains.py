@@ -34,8 +34,12 @@ EXPIRED = Holder("Issuing", POLICY, days=-1, key=ISSUING.key)
 SITE = Holder("site", ISSUING, ca=False)
 
 
-def given(*issuers):
-    return attach_chain(KEY, SITE.pem, "".join(each.pem for each in issuers), NOW)
+def pem_of(holders):
+    return "".join(holder.pem for holder in holders)
+
+
+def given(*issuers, installed=()):
+    return attach_chain(KEY, SITE.pem, pem_of(issuers), pem_of(installed), NOW)
 
 
 @pytest.mark.parametrize("step", [1, -1])
@@ -73,3 +77,26 @@ def test_the_issuer_at_which_a_chain_ends_is_named(issuers, level, named) -> Non
     key = given(*issuers)
     found = chain_finding(WEB, key, key.certificate, NOW)
     assert (found.level, named in found.says) == (level, True)
+
+
+CROSS_SIGNED = Holder("Root", Holder("Older root"), key=ROOT.key)
+RENEWED = Holder("Issuing", POLICY, days=30, key=ISSUING.key)
+
+
+@pytest.mark.parametrize(
+    ("files", "installed", "sent"),
+    [
+        ((), (ISSUING, POLICY, ROOT), (ISSUING, POLICY)),
+        ((RENEWED,), (ISSUING, POLICY), (RENEWED, POLICY)),
+        ((), (ISSUING, POLICY, CROSS_SIGNED), (ISSUING, POLICY, CROSS_SIGNED)),
+        ((ROOT,), (ISSUING, POLICY, CROSS_SIGNED), (ISSUING, POLICY)),
+        ((), (REKEYED, POLICY), ()),
+        ((), (EXPIRED, POLICY), ()),
+    ],
+)
+def test_installed_issuers_fill_in_only_where_the_files_lack_one(files, installed, sent) -> None:
+    assert given(*files, installed=installed).certificate == pem_of((SITE, *sent))
+
+
+def test_the_installed_root_of_another_ca_is_dropped() -> None:
+    assert given(ISSUING, POLICY, installed=(Holder("Other"),)).root == ""

@@ -6,6 +6,8 @@ those on the host. Certificates are passed as PEM text.
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 
@@ -36,15 +38,17 @@ def read_certificates(pem: str, source: str) -> list[ServiceCertificate]:
         raise Conflict(source, "it holds no valid certificate", "give the certificate with --cert") from error
 
 
-def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, now: datetime) -> ServiceKey:
+def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, installed_pem: str, now: datetime) -> ServiceKey:
     """Return the key with its certificate, the ordered chain of issuers, and the root.
 
     Raises Conflict if clients would reject the chain.
 
     Args:
         issuers_pem: Certificates in any order, from which the issuers are picked.
+        installed_pem: The server's present certificates, which supply the issuers that those lack.
     """
-    chain = _build_chain(leaf_pem + issuers_pem, now)
+    first, *others = x509.load_pem_x509_certificates((leaf_pem + issuers_pem).encode())
+    chain = CertificateChain.of(first, others, now, _readable_certificates(installed_pem))
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
     return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
@@ -103,6 +107,15 @@ def _build_chain(pem: str, now: datetime) -> CertificateChain:
     """Build the chain of the first certificate in the PEM text from the certificates that follow it."""
     first, *others = x509.load_pem_x509_certificates(pem.encode())
     return CertificateChain.of(first, others, now)
+
+
+def _readable_certificates(pem: str) -> list[x509.Certificate]:
+    """Return the certificates in a text that somebody may have edited."""
+    certificates = []
+    for block in re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", pem):
+        with suppress(ValueError, x509.InvalidVersion):
+            certificates.append(x509.load_pem_x509_certificate(block.encode()))
+    return certificates
 
 
 def _root_pem(chain: CertificateChain) -> str:

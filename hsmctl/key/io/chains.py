@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -16,6 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hsmctl.base.certificate_signatures import extensions_fault, is_issued_by, issuer_of, subject_of
 from hsmctl.base.text_format import printable
 from hsmctl.key.io.certificates import extension, is_authority
+
+_BACKDATING = timedelta(days=2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,21 +29,30 @@ class CertificateChain:
     """The candidate certificates that are not part of the chain."""
 
     @classmethod
-    def of(cls, first: x509.Certificate, others: Sequence[x509.Certificate], now: datetime) -> CertificateChain:
+    def of(
+        cls,
+        first: x509.Certificate,
+        others: Sequence[x509.Certificate],
+        now: datetime,
+        spares: Sequence[x509.Certificate] = (),
+    ) -> CertificateChain:
         """Build the chain of `first` from the candidates `others`.
 
         If an issuer has several certificates, a valid one is preferred, and then a cross-signed one over a self-signed
-        one.
+        one. Valid `spares` fill in for an issuer that `others` lack.
         """
         path = [first]
         unused = [certificate for certificate in dict.fromkeys(others) if certificate != first]
         while not is_root(path[-1]):
             issuers = [candidate for candidate in unused if is_issued_by(path[-1], candidate)]
             if not issuers:
+                usable = (spare for spare in spares if spare not in path and _is_valid(spare, now))
+                issuers = [spare for spare in usable if is_issued_by(path[-1], spare)]
+            if not issuers:
                 break
             best_issuer = max(issuers, key=lambda issuer: _preference(issuer, now))
             path.append(best_issuer)
-            unused.remove(best_issuer)
+            unused = [candidate for candidate in unused if candidate != best_issuer]
         return cls(tuple(path), tuple(unused))
 
     @property
@@ -115,6 +126,18 @@ def leaves_of(ders: Sequence[bytes]) -> list[bytes]:
 def is_self_signed(der: bytes) -> bool:
     """Return whether a certificate in DER is a root."""
     return is_root(x509.load_der_x509_certificate(der))
+
+
+def is_newer(der: bytes, other_der: bytes) -> bool:
+    """Return whether a certificate succeeds another of the same key, whose life may be longer.
+
+    A CA backdates what it signs. So a self-signed certificate of the same day, such as keytool's, is never the newer.
+    """
+    first, other = map(x509.load_der_x509_certificate, (der, other_der))
+    lead = first.not_valid_before_utc - other.not_valid_before_utc
+    if abs(lead) <= _BACKDATING and is_root(first) != is_root(other):
+        return is_root(other) and first.not_valid_after_utc > other.not_valid_after_utc
+    return (lead, first.not_valid_after_utc) > (timedelta(), other.not_valid_after_utc)
 
 
 def is_root(certificate: x509.Certificate) -> bool:
