@@ -246,7 +246,11 @@ class MutualTls(AdminPlans):
         step = access.step(AccessAction.DEREGISTER_ANCHOR, says, Effect.DESTROY, inputs)
         step = replace(step, undone_by="mtls register")
         remaining = tuple(pem for other, pem in certificates.items() if other != reference)
-        warnings = () if remaining else self._check_last_anchor(cluster)
+        warnings = (
+            "running applications lose their connections if they still use a certificate of this trust anchor, which "
+            "hsmctl cannot see; first restart those that were started before their host got its new certificate",
+            *(() if remaining else self._check_last_anchor(cluster)),
+        )
         plan = self._plan(cluster, access, says, (step,), _EFFECTS, warnings)
         before = MtlsPolicy(anchors=tuple(certificates.values()))
         host_checks = self.use(MtlsGuard).check_policy(cluster, MtlsPolicy(anchors=remaining), before)

@@ -29,6 +29,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.access.outside_changes import OutsideChanges
 from hsmctl.access.password_proofs import PasswordProofs, ProofInputs
 from hsmctl.access.user_inputs import RoleInputs
 from hsmctl.access.user_outage import finish_setting
@@ -47,6 +48,7 @@ from hsmctl.change.rules.operation import Operation, StepResults, StepState
 from hsmctl.change.rules.plan import PLAN_AGAIN, Effect, Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
+from hsmctl.change.rules.summary import PASSWORD_ACTIONS
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.change_preconditions import admin_uses
 from hsmctl.connection import Service
@@ -124,8 +126,8 @@ class PasswordChanges(Service):
         """Require a confirmation if the plan may give a user another password than its applications have.
 
         This is for plans that set the stored password again, such as an unlock. One that is known to be old is refused,
-        one that the HSMs have refused or that may be another cluster's must be confirmed, and one that only may be old
-        gets a warning.
+        and one must be confirmed that the HSMs have refused, that may be another cluster's, or after whose last use the
+        audit log shows a change. Any other that an admin sets may be old too: a person is asked, but not a script.
 
         Raises Denied if the place of the newer password may not be read.
         """
@@ -167,10 +169,24 @@ class PasswordChanges(Service):
             )
             fix = Fix(says="store this cluster's password in a place of its own", command=stored.name_place)
             return self._with_confirmation(plan, cluster, name, risk, fix)
+        risk = f"this sets the stored password of {name}, which may be an old one."
+        set_at = change.at if change and not may_be_old else None
+        if changed_at := self.use(OutsideChanges).last_unknown_change(
+            cluster.cluster_id, Login(name, password), set_at
+        ):
+            risk += (
+                f" The audit log shows a change on {changed_at:%Y-%m-%d at %H:%M} UTC, after its last use by hsmctl."
+            )
+            return self._with_confirmation(plan, cluster, name, risk, stored.fix)
+        is_unproved = any(map(_sets_stored_password, plan.steps))
         if may_be_old:
-            warning = f"this sets the stored password of {name}, which may be an old one. {stored.history}"
-            return replace(plan, warnings=(*plan.warnings, warning))
-        return plan
+            risk += f" {stored.history}"
+        elif is_unproved:
+            risk += " Make sure that the applications use this password; with any other, they cannot log in"
+        else:
+            return plan
+        question = "the stored password may be an old one" if is_unproved else ""
+        return replace(plan, warnings=(*plan.warnings, risk), doubt=question)
 
     def _with_confirmation(self, plan: Plan, cluster: Cluster, name: str, risk: str, fix: Fix) -> Plan:
         """Return the plan with a typed confirmation, and warnings that say who would be refused and how to avoid it."""
@@ -598,6 +614,11 @@ def _unfinished_rotation_check(name: str, storage: PasswordStorage) -> Precondit
 def _sets_typed_password(step: Step) -> bool:
     """Return whether a step sets a password that is typed, whatever the context stores."""
     return step.action in (AccessAction.CHANGE_PASSWORD, AccessAction.REMOVE_MFA) and not StepUser.of(step.inputs).sink
+
+
+def _sets_stored_password(step: Step) -> bool:
+    """Return whether an admin sets a stored password, which no login of its user has proved before."""
+    return step.action in PASSWORD_ACTIONS and bool(StepUser.of(step.inputs).sink)
 
 
 def _is_own_password(access: AdminAccess, name: str) -> bool:

@@ -209,6 +209,8 @@ def run_change(
         why = "it changes the cluster"
     elif one_way_steps(plan.steps, playbook) and can_ask(options):
         why = "it cannot be undone"
+    elif can_ask(options):
+        why = plan.doubt
     if why:
         confirm(clip_long_words(plan.title), plan.confirmation, options.confirm, why, plan.confirming_ids)
     was_asked = why and options.confirm is None

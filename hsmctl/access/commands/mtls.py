@@ -112,6 +112,7 @@ def deregister(
     """Remove a trust anchor.
 
     Refused if a client host still has a certificate of it. The last anchor is refused only while mTLS is enforced.
+    Restart the applications first: they keep their old certificate until then, and would lose their connections.
     """
 
     def plan() -> Plan:

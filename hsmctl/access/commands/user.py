@@ -165,7 +165,8 @@ def change_password(session: Session, name: str, sink: str, reach: AdminOptions,
 def unlock_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
     """Unlock a user by setting a password. It may be the old one.
 
-    It must be confirmed if the stored password was refused or may be another cluster's, or if its place is empty.
+    A stored password may be out of date, so a terminal asks. A script needs --confirm only if the password was refused,
+    was changed since hsmctl last used it, or may be another cluster's, or if its place is empty.
     """
     return run_change(session, options, lambda: _user_accounts(session).plan_unlock(*reach.resolve(session), name))
 

@@ -115,6 +115,8 @@ class Plan:
     """Change of the cost in USD per hour, if the price is known."""
     confirmed_by: str = ""
     """A name that confirms it, instead of the end of the target's id; such a plan is always confirmed."""
+    doubt: str = ""
+    """What hsmctl cannot test, and a person may know. A terminal asks for confirmation; a script is not stopped."""
     meanings: Mapping[str, str] = field(default_factory=dict)
     """What each name that its steps use referred to at the start, such as the address of `client web1`."""
     settings: NewSettings | None = None

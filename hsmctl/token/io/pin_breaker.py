@@ -62,6 +62,12 @@ class _LoginIdentity:
         """The name of the lock file for this user's logins, whatever the PIN."""
         return f"login-{sha256(f'{self.cluster_or_token}/{self.user}'.encode()).hexdigest()[:16]}.lock"
 
+    @property
+    def accepted(self) -> str:
+        """The name of the empty file whose time is that of the last accepted login with this PIN."""
+        owner = sha256(f"{self.cluster_or_token}/{self.user.lower()}".encode()).hexdigest()[:16]
+        return f"accepted-{owner}-{self.fingerprint[:16]}"
+
 
 class FileBreaker:
     """Records refused logins in the state folder of this machine, and blocks their repetition."""
@@ -102,6 +108,7 @@ class FileBreaker:
                 self._store_refusal(attempt, replica, error.unknown_message)
                 raise
             self._accepted[attempt] = self._clock.monotonic()
+            self._note_accepted(attempt)
             self.outdate_others(cluster_or_token, login)
 
     def refused_logins(self) -> tuple[RefusedLogin, ...]:
@@ -121,6 +128,26 @@ class FileBreaker:
     def has_refused(self, cluster_id: str, login: Login) -> bool:
         """Return whether the cluster has refused this password of the user."""
         return bool(self._refusals_of_pin(cluster_id, login))
+
+    def last_accepted(self, cluster_id: str, user: str) -> datetime | None:
+        """Return when the cluster last accepted any password of a user from this machine; None if that is not known."""
+        with _state_errors(self._path):
+            notes = (self._folder / "locks").glob(_LoginIdentity(cluster_id, user, "").accepted + "*")
+            return max((datetime.fromtimestamp(note.stat().st_mtime, UTC) for note in notes), default=None)
+
+    def accepted_at(self, cluster_id: str, login: Login) -> datetime | None:
+        """Return when the cluster last accepted this password from this machine; None if that is not known."""
+        attempt = _LoginIdentity(cluster_id, login.user, login.password.fingerprint(self._fingerprint_key))
+        with suppress(OSError):
+            return datetime.fromtimestamp((self._folder / "locks" / attempt.accepted).stat().st_mtime, UTC)
+        return None
+
+    def _note_accepted(self, attempt: _LoginIdentity) -> None:
+        path = self._folder / "locks" / attempt.accepted
+        now = self._clock.now().timestamp()
+        with suppress(OSError):  # a full disk must not undo a login
+            path.touch(0o600)
+            os.utime(path, (now, now))
 
     def forget(self, cluster_id: str, login: Login) -> None:
         """Unblock a refused password, after hsmctl has set it as the user's password."""

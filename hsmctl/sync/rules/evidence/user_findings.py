@@ -250,9 +250,8 @@ def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep
             )
     elif troubles <= {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE}:
         command = Command("user unlock", name, cluster=cluster_id)
-        yield NextStep(
-            StepAction.REPAIR, "Unlock the user", "An admin sets its password; the current one can be reused.", command
-        )
+        says = "An admin sets its password. The stored one may be an old one, so compare it with the applications'."
+        yield NextStep(StepAction.REPAIR, "Unlock the user", says, command)
     elif troubles == {UserDefect.QUORUM}:
         command = Command("quorum register", name, cluster=cluster_id, options={"--key": f"{name}.pem"})
         yield NextStep(StepAction.REPAIR, "Register the user again", "You need the user's private key file.", command)
