@@ -17,7 +17,7 @@ from hsmctl.base.home_paths import expand_home
 _STATE_PATTERNS = (
     *("breaker.*", "completion.json", "history.sqlite*", "journal.jsonl*", "network-*.json", "ui.json", "ui.log"),
     *("ceremony", "cli-modes", "crashes", "emulator", "holds", "key-names", "locks", "manifests", "posture", "team"),
-    "exporter-targets",
+    *("exporter-targets", "replaced-certificates"),
 )
 """Patterns for the names that hsmctl uses in its state folder. Other names there are allowed as outputs, because a
 system service often can write only to this folder."""

@@ -28,8 +28,9 @@ class RedactingFormatter(logging.Formatter):
     """Formats a record including its traceback, then removes secrets."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the record's text without secrets and control characters."""
-        return "\n".join(map(printable, redacted(super().format(record)).split("\n")))
+        """Return the record's text without secrets and control characters. One with `is_note` is for the operator."""
+        text = f"note: {record.getMessage()}" if getattr(record, "is_note", False) else super().format(record)
+        return "\n".join(map(printable, redacted(text).split("\n")))
 
 
 class _LogHandler(logging.StreamHandler[TextIO]):

@@ -30,6 +30,7 @@ from hsmctl.state.rules.certificates import (
     merged_certificates,
 )
 from hsmctl.state.rules.observation import Memory, Observation
+from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
 
 if TYPE_CHECKING:
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
     from hsmctl.token.rules.replica import Replica
 
 _logger = logging.getLogger(__name__)
-_ReadingUpdate = Callable[[CertificateReading | None], CertificateReading]
-"""A function that makes a new reading from the stored one of the same kind and host, if any."""
+_ReadingUpdate = Callable[[CertificateReading | None], CertificateReading | None]
+"""A function that makes a new reading from the stored one of the same kind and host; None if nothing was read."""
 
 
 class CertificateNotes(Service):
@@ -134,7 +135,7 @@ class CertificateNotes(Service):
             return
         user = self.connection.logins.get(replica).user.lower()
 
-        def change(earlier: CertificateReading | None) -> CertificateReading:
+        def change(earlier: CertificateReading | None) -> CertificateReading | None:
             """Merge the listing into the earlier reading, and drop deleted certificates for all users.
 
             A certificate counts as deleted if this user had it before or it is `deleted`, and this user does not have
@@ -145,8 +146,9 @@ class CertificateNotes(Service):
             earlier_certificates = earlier.certificates if earlier else ()
             current_certificates = _stored_certificates(token, keys, user, earlier_certificates)
             # A library without certificate storage lists no certificate, whatever the cluster has.
-            saw_all = is_whole and (bool(current_certificates) or token.stores_certificates)
-            merged = merged_certificates(earlier, current_certificates, {user} if saw_all else ())
+            if not (current_certificates or token.stores_certificates or deleted):
+                return None
+            merged = merged_certificates(earlier, current_certificates, {user} if is_whole else ())
             # All crypto users see the same certificates, so a deleted one is gone for all.
             removed_digests = {old.sha256 for old in earlier_certificates if old.part == user}
             if deleted and deleted.material:
@@ -207,7 +209,7 @@ class CertificateNotes(Service):
             return
         earlier = certificate_readings(memory.observations).get((kind, host))
         reading = change(earlier)
-        if reading.adds_to(earlier):
+        if reading and reading.adds_to(earlier):
             remember(history, cluster_id, memory, [_observation(reading)])
 
 
@@ -249,6 +251,8 @@ def _stored_certificates(
 
             certificate = summarize_der_certificate(token.objects.values(key).get("value", b""), "")
         if certificate:
+            if certificate.has_key is None and not key.identity.key_id:
+                certificate = replace(certificate, has_key=KeySearch.for_token(token).has_key_for(key))
             name = str(key.identity)
             certificates.append(replace(certificate, name=name, part=user, key_id=key.identity.key_id.hex()))
     return certificates

@@ -36,6 +36,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing, judge_serving, not_served_error
 from hsmctl.token.io.address import ModuleAddress, NodeAddress, RemoteAddress, parse_address
 from hsmctl.token.replicas import NoLibrary, entry_replica
+from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.library_setup import LibrarySetup
 from hsmctl.token.rules.replica import Replica
 
@@ -285,11 +286,12 @@ def _build_setup(replica: Replica, installation: _Installation, cluster: Cluster
         document = json_document(installation.text)
         own_entry = document["clusters"][configuration.clusters.index(entry)]
         private_configuration = json.dumps({**document, "clusters": [own_entry]})
+    hsm_type = cluster.hsm_type if cluster else replica.hsm_type
     return LibrarySetup(
         replica=replica,
         private_configuration=private_configuration,
         checks_availability=entry.availability_check,
-        stores_certificates=entry.certificate_storage,
+        stores_certificates=entry.certificate_storage or not type_named(hsm_type).stores_certificates,
         hsms=cluster.member_count if cluster else None,
     )
 

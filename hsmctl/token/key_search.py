@@ -10,6 +10,7 @@ A *template* maps attribute names to the values to search for, as in `{"label": 
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -30,10 +31,12 @@ from hsmctl.token.rules.key_pairs import (
     narrowing_attributes,
     public_value,
 )
+from hsmctl.token.rules.library_setup import storage_off
 from hsmctl.token.rules.return_values import LOST
 from hsmctl.token.rules.stored_certificate import certified_values
 from hsmctl.token.rules.whole_key import WholeKey, whole_key_of
 
+_logger = logging.getLogger(__name__)
 MOST_SEARCHES = 50
 """The limit above which a full listing is used, because more searches take longer than listing 10,000 keys."""
 _PAIR_CLASSES = (ObjectClass.PRIVATE, ObjectClass.PUBLIC)
@@ -88,8 +91,11 @@ class KeySearch:
     After a full listing `_has_all` is true, and nothing is searched any more.
     """
 
-    def __init__(self, source: KeySource) -> None:
+    def __init__(self, source: KeySource, storage_off: tuple[str, str] | None = None) -> None:
+        """Start a search; `storage_off` is the cause and its fix if the source may hide certificates."""
         self._source = source
+        self._storage_off = storage_off
+        self._has_tried_certificates = False
         self._objects = Counter[tuple[Key, str]]()
         self._results: dict[frozenset[tuple[str, object]], Sequence[Key] | None] = {}
         self._has_all = False
@@ -97,7 +103,7 @@ class KeySearch:
     @classmethod
     def for_token(cls, token: Token) -> KeySearch:
         """Start a search on a logged-in token."""
-        return cls(_TokenSource(token))
+        return cls(_TokenSource(token), None if token.stores_certificates else storage_off(token.host))
 
     @property
     def keys(self) -> tuple[Key, ...]:
@@ -135,21 +141,62 @@ class KeySearch:
     def find_whole(self, part: Key) -> WholeKey:
         """Return the key that an object belongs to, with all its certificates."""
         self.find_related([part])
-        self.find_certificates()
+        self.try_certificates()
         return whole_key_of(part, self.keys)
 
     def find_certificates(self) -> list[Key]:
-        """Add and return all certificates, with one request.
+        """Add and return all certificates, with one request. Raises DeviceError if the token refuses it.
 
         No search finds a certificate by its public key, because programs leave CKA_PUBLIC_KEY_INFO empty.
         """
-        found = self.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
+        try:
+            found = self.find_each([{"class": CLASS_NUMBERS[ObjectClass.CERTIFICATE]}])
+        except DeviceError as error:
+            if error.ckr in LOST:
+                raise
+            _, fix = self._storage_off or ("", "try again; CloudHSM allows ten such reads a second for each HSM")
+            why = f"the search for them failed with {error.ckr}"
+            raise DeviceError("cannot read the stored certificates", why, fix, ckr=error.ckr) from error
         return [key for key in found if key.is_certificate]
+
+    @property
+    def why_no_certificates(self) -> tuple[str, str] | None:
+        """After `find_certificates`, the cause and its fix if the library may have hidden them all; otherwise None."""
+        return None if any(key.is_certificate for key in self.keys) else self._storage_off
+
+    @property
+    def note_on_certificates(self) -> str:
+        """`why_no_certificates` as a sentence; empty if the certificates were read."""
+        if self.why_no_certificates is None:
+            return ""
+        why, fix = self.why_no_certificates
+        return f"stored certificates were not read, because {why}; {fix}"
 
     def find_loose_certificates(self) -> None:
         """Add all certificates if a private key or a certificate was found; other objects need none."""
         if any(key.is_certificate or key.identity.object_class is ObjectClass.PRIVATE for key in self.keys):
+            self.try_certificates()
+
+    def has_key_for(self, certificate: Key) -> bool:
+        """Return whether a search by value finds a half of the pair that a certificate certifies."""
+        values = certified_values(certificate.der).items()
+        return any(self._find({name: value}) for name, value in values if name != "public_exponent")
+
+    def try_certificates(self) -> None:
+        """Add all certificates. Work with keys goes on without them, and says once that they were not read."""
+        if self._has_tried_certificates:
+            return
+        self._has_tried_certificates = True
+        try:
             self.find_certificates()
+        except DeviceError as error:
+            if error.ckr in LOST:
+                raise
+            note = f"the key's certificates were not checked, because {error.why}; {error.hint}"
+        else:
+            note = self.note_on_certificates
+        if note:
+            _logger.warning(note, extra={"is_note": True})
 
     def list_all(self) -> None:
         """Add every object of the token."""

@@ -76,11 +76,11 @@ def test_a_forbidden_direction_has_a_reason(
 
 def test_a_key_that_only_a_trusted_key_may_wrap_is_not_copied() -> None:
     bound = Key(identity=KEY.identity, key_type="AES", attributes=KEY.attributes | {"wrap_with_trusted"})
-    (unmet,) = check_keys((bound,), (), FROM)
+    (unmet,) = check_keys((bound,), (), FROM, FROM)
     assert not unmet.met
     assert "trusted" in unmet.why
-    assert [each.holds for each in check_keys((KEY,), (KEY,), FROM)] == [False]
-    assert check_keys((KEY,), (), FROM) == ()
+    assert [each.holds for each in check_keys((KEY,), (KEY,), FROM, FROM)] == [False]
+    assert check_keys((KEY,), (), FROM, FROM) == ()
 
 
 def test_a_copy_is_never_trusted_and_has_only_the_originals_uses() -> None:
@@ -112,6 +112,6 @@ def test_advice_about_an_original_names_the_source_and_its_user():
     source = replace(FROM, replica=replace(FROM.replica, user="billing"), cluster_id="cluster-a2b3c4d5e6f")
     bound = replace(KEY, attributes=KEY.attributes | {"wrap_with_trusted"})
     (namesake,) = check_copyable((KEY,), (KEY, bound), source)
-    (untrusted,) = check_keys((bound,), (), source)
+    (untrusted,) = check_keys((bound,), (), source, FROM)
     for unmet in (namesake, untrusted):
         assert unmet.fix.endswith(f"--on {source.replica.name} --crypto-user billing")

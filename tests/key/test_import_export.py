@@ -54,7 +54,7 @@ class OneToken:
         objects = RefusingObjects(keys, lambda: [keys])
         self.uses = RefusingUses(objects)
         self.uses.ckr = ckr
-        self.token = SimpleNamespace(objects=objects, uses=self.uses)
+        self.token = SimpleNamespace(objects=objects, uses=self.uses, stores_certificates=True)
 
     @contextmanager
     def open(self, replica: Replica, login: Login, deadline: float) -> Iterator[Token]:

@@ -40,11 +40,16 @@ def java(world, line, on="alpha"):
     assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
-def change(world, line):
-    """Run a change on alpha, and then every change that it suggests."""
-    ran = world.key(f"{line} --confirm {'beta' if line.startswith('copy') else 'alpha --on alpha'}")
+def change(world, line, on="alpha"):
+    """Run a change, and then every change that it suggests."""
+    options = f"--confirm {on} --on {on}"
+    if line.startswith("copy"):
+        options = "--confirm beta"
+    elif line.startswith("cert import"):
+        options = f"--on {on}"
+    ran = world.key(f"{line} {options}")
     for command in dict.fromkeys(re.findall(r"hsmctl key ((?:delete|rename|set|copy) .*)", ran.out + ran.err)):
-        change(world, command)
+        change(world, command, on)
 
 
 def certify(world, ca, file):
@@ -82,10 +87,10 @@ def test_a_signer_outlives_three_renewals_and_a_copy(world):
     for number, ca in enumerate(("first", "first", "second", "second")):  # the first certificate, and three renewals
         file = f"signer-{number}.pem"
         certify(world, ca, file)
-        world.key(f"cert import {file} --key jars --label jars-new --chain --on alpha")
-        change(world, "delete 'pkcs11:object=jars;type=cert'")
-        change(world, "rename jars-new jars")
+        change(world, f"cert import {file} --key jars --replace --chain")
         check_signs(world, file)
-
-    change(world, "copy jars --from alpha --to beta")
-    check_signs(world, file, on="beta")
+        if number == 0:
+            change(world, "copy jars --from alpha --to beta")
+        else:
+            change(world, f"cert import {file} --key jars --replace --chain", on="beta")
+        check_signs(world, file, on="beta")

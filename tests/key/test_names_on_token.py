@@ -83,7 +83,7 @@ def test_a_key_as_keytool_leaves_it_is_used_renewed_and_copied(world):
     world.key("copy pkcs11:object=java;type=cert --from alpha --to beta")
     world.real["beta"].objects.destroy(*world.real["beta"].inventory().keys)
     Path("new").write_bytes(world.made(f"selfsign {key} --subject CN=new --ca"))
-    world.key(f"cert import new --label java --key {key}", ExitCode.CONFLICT, "--allow-duplicate")
+    world.key(f"cert import new --label java --key {key}", ExitCode.CONFLICT, "--replace")
     world.key(f"cert import new --label java --key {key} --allow-duplicate")
     assert world.key(f"issue {key} request -o json").document["data"]["certificate"]["issuer"] == "CN=new"
 

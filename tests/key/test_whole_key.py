@@ -52,7 +52,7 @@ def test_an_alias_deletes_only_the_certificate_and_names_the_key(site):
 def test_a_doubled_alias_deletes_nothing(site):
     site.plant_as("keytool", "ec", "jars")
     site.key("selfsign jars --subject CN=new --out new.crt")
-    assert "the only name of its key" in site.key("cert import new.crt --key jars", REFUSED).err
+    assert "--replace" in site.key("cert import new.crt --key jars", REFUSED).err
     site.key("cert import new.crt --key jars --allow-duplicate")
     site.key("delete jars --now test", REFUSED)
 

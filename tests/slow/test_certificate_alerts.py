@@ -15,7 +15,7 @@ from urllib.parse import quote
 from urllib.request import urlopen
 
 import pytest
-from support.forked_runs import data, hsmctl, require, shell
+from support.forked_runs import hsmctl, require, shell
 from support.lab.rehearsal import rehearsal
 
 from hsmctl.base.manual_pages import manual_text
@@ -66,9 +66,8 @@ def firing(prometheus):
 def follow(page, heading):
     """Run the commands of a section of the manual; the client host shares this machine's files."""
     section = manual_text(page).split(f"## {heading}\n")[1].split("\n## ")[0]
-    end_of_id = data("cluster list", "[0].cluster_id")[-6:]
     for printed in re.findall(r"(?m)^\$ (.*)", section):
-        line = printed.replace('"${cluster: -6}"', end_of_id).replace("/etc/hsm/", f"{Path.cwd()}/")
+        line = printed.replace("/etc/hsm/", f"{Path.cwd()}/")
         if line.startswith("hsmctl "):
             hsmctl(line.removeprefix("hsmctl "))
         elif line.startswith("openssl "):

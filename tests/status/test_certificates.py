@@ -172,6 +172,37 @@ def test_an_empty_list_clears_only_if_the_library_has_certificate_storage(world,
     assert alarms(world) == expected
 
 
+def test_a_host_with_storage_off_leaves_the_certificates_unread(world, monkeypatch):
+    monkeypatch.setattr(world.real["alpha"], "stores_certificates", False)
+    world.do("key cert list")
+    assert "hsmctl key cert list" in world.run("status", "-o", "wide").out
+
+
+def test_an_issuer_is_renewed_by_a_plain_import(world):
+    store(world, "issuer", lasting(5))
+    (advice,) = re.findall(r"next: hsmctl (key cert import .*)", world.run("status").out)
+    assert "--replace" not in advice
+
+
+def test_a_hold_refuses_a_renewal(world):
+    world.do("key generate ec --label releases")
+    for days in (5, 400):
+        world.do(f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem")
+    world.do("key cert import 5.pem --key releases")
+    world.do(f"sync hold set {CLUSTER} --reason audit")
+    assert "on hold" in world.do("key cert import 400.pem --key releases --replace", ExitCode.CONFLICT).err
+
+
+def test_status_watches_the_certificate_that_a_server_has_in_its_file(world):
+    world.do("key generate ec --label tls --for tls")
+    world.as_cloudhsm()
+    world.do("integration apply web --product nginx --server-name a.test --key tls --self-signed")
+    path = "/etc/hsmctl/integrations/web/ec.crt"
+    world.host.files[path] = replace(world.host.files[path], content=lasting(5))
+    world.run("integration", "check")
+    assert alarms(world)["integration web on app1"] == "warning"
+
+
 def test_a_dismissed_certificate_stays_dismissed(world):
     store(world, "releases", lasting(5))
     world.do("sync dismiss releases --reason unused")

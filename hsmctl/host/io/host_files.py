@@ -185,11 +185,17 @@ def _parse_cluster(raw: Mapping[str, Any]) -> ConfiguredCluster:
         ports=tuple(dict.fromkeys(printable(str(server["port"])) for server in servers if "port" in server)),
         ca_file=str(raw.get("hsm_ca_file", "")),
         availability_check=not options.get("disable_key_availability_check", False),
-        certificate_storage=bool(options.get("enable_certificate_storage")),
+        certificate_storage=_stores_certificates(options),
         client_certificate=str(raw.get("client_cert_hsm_tls_path", "")),
         client_key=str(raw.get("client_key_hsm_tls_path", "")),
         older_pair=TlsPair(str(raw.get("client_cert_path") or ""), str(raw.get("client_key_path") or "")),
     )
+
+
+def _stores_certificates(options: Mapping[str, object]) -> bool:
+    """Read the member that --enable-certificate-storage sets. UNCONFIRMED: its exact name."""
+    members = (name for name in options if "cert" in name and "stor" in name)
+    return any(bool(options[name]) != name.startswith("disable") for name in members)
 
 
 def _retry_mode(raw: Mapping[str, Any]) -> str:

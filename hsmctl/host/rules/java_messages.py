@@ -118,6 +118,16 @@ JAVA_MESSAGES = (
         "java-lib-javadocs_5",
     ),
     JavaMessage(
+        ("Non CloudHsm key is not supported",),
+        "the provider was given a key that is not in the HSM, such as one from a file or from another provider",
+        "load the key from the CloudHSM key store, or import it; for software keys, name another provider",
+    ),
+    JavaMessage(
+        ("ReadOnly cannot be created",),
+        "the program opened a read-only PKCS#11 session, which Client SDK 5 refuses before version 5.5",
+        "upgrade cloudhsm-pkcs11, or let the program open its sessions with CKF_RW_SESSION",
+    ),
+    JavaMessage(
         ("AddAttributeException",),
         "a key attribute was set twice, or its value has the wrong type",
         "correct the program's KeyAttributesMap",

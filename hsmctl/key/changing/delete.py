@@ -50,6 +50,7 @@ from hsmctl.key.rules.change_steps import (
 from hsmctl.key.rules.kms_keys import IMPORT_RECORD, import_warnings
 from hsmctl.key.rules.left_behind import left_behind_warnings
 from hsmctl.key.rules.lint_rules import Doubt
+from hsmctl.key.rules.lost_uses import reads_stored_data, stored_data_warning
 from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.key.rules.share_checks import owner_checks
 from hsmctl.state.remember import remember_deletion
@@ -125,7 +126,10 @@ class KeyDeletion(Service):
         preconditions += deletion_checks
         summary = self.journal.summary()
         delete = partial(Command, "key delete", cluster=SAME_CLUSTER)
+        disabling_record = disabled_keys(summary.records_of(*DISABLING_RECORDS), token.identity)
+        earlier_uses = {key: record.uses for key in selected if (record := disabling_record(key))}
         warnings = (
+            stored_data_warning([key for key in selected if reads_stored_data(key, earlier_uses.get(key, ()))]),
             *self._backup_warnings(scope, keys, selected),
             *import_warnings(summary.records_of(IMPORT_RECORD), selected),
             *left_behind_warnings(selected, keys, "not deleted", delete, parts=retired_certificates(selected, keys)),

@@ -29,6 +29,7 @@ from hsmctl.key.rules.change_steps import (
     plan_names,
 )
 from hsmctl.key.rules.left_behind import left_behind_warnings
+from hsmctl.key.rules.lost_uses import reads_stored_data, stored_data_warning
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_pairs import other_halves
 from hsmctl.token.rules.key_purpose import HALVES, USES
@@ -76,8 +77,9 @@ class KeyDisabling(Service):
             for key in usable
         )
         warnings = left_behind_warnings(selected, keys, "not disabled", disable, _has_uses, keys_left(selected, keys))
+        data_warning = stored_data_warning([key for key in usable if reads_stored_data(key)])
         return self.use(AttributeSteps).plan(
-            f"disable {count_or_name(usable)}", scope, replica, usable, steps, *warnings
+            f"disable {count_or_name(usable)}", scope, replica, usable, steps, data_warning, *warnings
         )
 
     def plan_enable(self, scope: ChangeScope, choose: ChooseKeys, *, seconds: float) -> Plan:

@@ -14,6 +14,7 @@ from hsmctl.key.changing.planning import ChangePlanning, ChosenKeys
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import exact_uris
+from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.whole_key import whole_keys
 
 
@@ -25,10 +26,28 @@ class ForeignCertificates(Service):
 
         Raises Conflict if nothing is left, or if such a certificate is named other than by a URI with its type.
         """
-        if not (found.replica.cluster_id and any(key.is_certificate for key in found.chosen)):
-            return found, []
-        user = self.connection.logins.get(found.replica).user.lower()
-        owners = self._key_owners(found, seconds)
+        remaining, warnings = self._spare(found.replica, found.keys, found.chosen, names, seconds)
+        return found._replace(chosen=remaining), warnings
+
+    def check_owner(
+        self, replica: Replica, objects: Sequence[Key], certificate: Key, name: KeyName, seconds: float
+    ) -> list[str]:
+        """Apply the rule of `spare` to one certificate among a token's `objects`, and return the warnings."""
+        _, warnings = self._spare(replica, objects, (certificate,), [name], seconds)
+        return warnings
+
+    def _spare(
+        self,
+        replica: Replica,
+        objects: Sequence[Key],
+        chosen: tuple[Key, ...],
+        names: Sequence[KeyName],
+        seconds: float,
+    ) -> tuple[tuple[Key, ...], list[str]]:
+        if not (replica.cluster_id and any(key.is_certificate for key in chosen)):
+            return chosen, []
+        user = self.connection.logins.get(replica).user.lower()
+        owners = self._key_owners(replica, objects, chosen, seconds)
         warnings = []
         if unknown := [key for key in owners if not owners[key]]:
             warnings.append(
@@ -36,11 +55,11 @@ class ForeignCertificates(Service):
             )
         foreign = [key for key in owners if owners[key] and user not in owners[key]]
         if not foreign:
-            return found, warnings
+            return chosen, warnings
         others = list_names(sorted({owner for key in foreign for owner in owners[key]}))
         typed_names = [name for name in names if name.uri.object_class is ObjectClass.CERTIFICATE]
         spared = [key for key in foreign if not any(name.fits(key) for name in typed_names)]
-        remaining = tuple(key for key in found.chosen if key not in spared)
+        remaining = tuple(key for key in chosen if key not in spared)
         if not spared:
             warnings.append(f"this includes a certificate for a key of {others}, whose applications may need it")
         elif remaining and not names:
@@ -49,18 +68,20 @@ class ForeignCertificates(Service):
             raise Conflict(
                 f"cannot change the certificate {spared[0].title}",
                 f"it is for a key of {list_names(sorted(owners[spared[0]]))}, and the command acts as {user}",
-                f"act as that user with --crypto-user, or name it {shell_word(exact_uris(found.keys)(spared[0]))}",
+                f"act as that user with --crypto-user, or name it {shell_word(exact_uris(objects)(spared[0]))}",
             )
-        return found._replace(chosen=remaining), warnings
+        return remaining, warnings
 
-    def _key_owners(self, found: ChosenKeys, seconds: float) -> dict[Key, set[str]]:
+    def _key_owners(
+        self, replica: Replica, objects: Sequence[Key], selected: Sequence[Key], seconds: float
+    ) -> dict[Key, set[str]]:
         """Return the known owners of each certificate's key. The plan itself checks the owner of a selected key."""
-        chosen = set(found.chosen)
-        wholes = [whole for whole in whole_keys(found.keys) if chosen.intersection(whole.certificates)]
+        chosen = set(selected)
+        wholes = [whole for whole in whole_keys(objects) if chosen.intersection(whole.certificates)]
         with_key = {part for whole in wholes if whole.key in chosen for part in whole.certificates}
-        owners = {key: set[str]() for key in found.chosen if key.is_certificate and key not in with_key}
+        owners = {key: set[str]() for key in selected if key.is_certificate and key not in with_key}
         wholes = [whole for whole in wholes if whole.key not in chosen]
-        reports = self.use(ChangePlanning).reports(found.replica, [whole.key for whole in wholes], seconds)
+        reports = self.use(ChangePlanning).reports(replica, [whole.key for whole in wholes], seconds)
         for whole, report in zip(wholes, reports, strict=False):
             for certificate in owners.keys() & whole.certificates:
                 owners[certificate].update(report.owners if report else ())

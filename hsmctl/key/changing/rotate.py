@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import secrets
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.agent.curves import X25519
@@ -64,6 +64,7 @@ from hsmctl.key.rules.change_steps import (
 from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.labels import future_keys, public_label_like
+from hsmctl.key.rules.lost_uses import reads_stored_data
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
@@ -195,7 +196,10 @@ class KeyRotation(Service):
                 disabling, steps=(*steps, *last_steps), preconditions=(*preconditions, *disabling.preconditions)
             )
         else:
-            warning = f"the old key is not changed. When all programs use {label}: " + Command(
+            condition = f"all programs use {label}"
+            if reads_stored_data(old_key):
+                condition += ", and all stored data that the old key has encrypted or wrapped is encrypted again"
+            warning = f"the old key is not changed. When {condition}: " + Command(
                 "key disable", old_name, cluster=SAME_CLUSTER
             )
             if access.wanted.has_quorum:
@@ -302,7 +306,8 @@ class KeyRotation(Service):
             ),
             steps=tuple(step for phase in claiming_phases for step in phase),
             preconditions=self._mark_unconfirmed_labels(scope.replicas[0], label_checks, preconditions),
-            warnings=(*rotation.warnings[:-1], warning),  # the last one advises to switch programs to the new label
+            # The last warning of `rotation` advises to switch programs to the new label.
+            warnings=(*rotation.warnings[:-1], warning, *_alias_warnings(future_labels, old_identity, old_label)),
         )
 
     def _mark_unconfirmed_labels(
@@ -681,6 +686,18 @@ def _replacement_attributes(key: Key, halves: Sequence[Key], kind: KeyKind) -> d
 
 def _rights(key: Key) -> dict[str, bool]:
     return {**{use: True for use in USES if use in key.attributes}, **restrictions_of(key)}
+
+
+def _alias_warnings(retired: Iterable[Key], old: Identity, old_label: str) -> Iterator[str]:
+    """Warn that Java's alias, which is the label of a certificate, goes with the old key."""
+    for certificate in retired:
+        if certificate.is_certificate:
+            store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": text(old.label)})
+            yield (
+                f"Java's alias {certificate.title} goes with the old key to {old_label}, so Java finds no key until "
+                "the new one has a certificate: " + store
+            )
+            return
 
 
 def _without_commands_to_type(retiring: Plan) -> Plan:

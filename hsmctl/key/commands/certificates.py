@@ -7,15 +7,17 @@ They create and store X.509 objects for private keys that never leave their clus
 from __future__ import annotations
 
 import functools
+import re
 import secrets
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
-from hsmctl.base.command import Command
-from hsmctl.base.errors import UsageError
+from hsmctl.base.command import Command, OptionValue, fill_blank
+from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize, short_label
 from hsmctl.cli.parameters import Completed, Rare, if_missing_option
@@ -32,6 +34,7 @@ from hsmctl.key.commands.import_export import (
     passphrase_option,
     passphrase_reader,
     show_imported,
+    typed_file,
 )
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
@@ -41,12 +44,15 @@ from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.issuing import LONGEST_PATH
+from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
+
+_HOST_AS_COMMON_NAME = re.compile(r"(?i)\b(CN|commonName)\s*=\s*(localhost|[\w*-]+([.:]+[\w-]+)+)\s*([,/+]|$)")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +80,8 @@ class CertificateList:
 
     replica: str
     certificates: tuple[TokenCertificateRow, ...]
+    unread: str | None = None
+    """Why the empty list says nothing about the cluster; null if the certificates were read."""
 
 
 def _subject_options(function: Callable[..., int]) -> Callable[..., int]:
@@ -191,8 +199,8 @@ def sign_own_certificate(
 
 
 def _missing_san_warnings(what: str, subject: CertificateSubject) -> tuple[str, ...]:
-    """Return a warning if there is no subject alternative name; `what` is "request" or "certificate"."""
-    if subject.hosts or subject.uris or subject.emails:
+    """Warn if a host name is only in the subject; `what` is "request" or "certificate". CAs and signers need no SAN."""
+    if subject.hosts or subject.uris or subject.emails or not _HOST_AS_COMMON_NAME.search(subject.name):
         return ()
     return (f"the {what} has no subject alternative name (SAN), which a TLS server needs; add --host NAME",)
 
@@ -201,11 +209,13 @@ def _missing_san_warnings(what: str, subject: CertificateSubject) -> tuple[str, 
     "import",
     "hsmctl key cert import tls.pem --label tls-2027 --key tls-2027",
     "hsmctl key cert import answer.p7b --key releases --chain",
+    "hsmctl key cert import renewed.pem --key releases --replace",
 )
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--label", help="Label of the certificate (CKA_LABEL). Default: the label of --key.")
 @click.option("--key", metavar="KEY", help="The certificate's key; the certificate gets the same id.")
 @click.option("--chain", is_flag=True, help="Also store its issuers from the file, as LABEL-ca-1 and so on.")
+@click.option("--replace", is_flag=True, help="Renew: take the place of the key's stored certificate.")
 @click.option(
     "--allow-duplicate", cls=Rare, is_flag=True, help="Store the certificate even if its label is already in use."
 )
@@ -224,14 +234,21 @@ def import_certificate(
     break_glass: str,
     *,
     chain: bool,
+    replace: bool,
     allow_duplicate: bool,
     if_missing: bool,
 ) -> int:
     """Store a certificate in a cluster or token. CloudHSM needs certificate storage (hsm2m only, 60 for each cluster).
 
-    Of a chain or a keystore, the certificate of --key is stored, and with --chain its issuers too. A renewed
-    certificate is stored beside the old one, so give it another --label, or rename the old one first.
+    Of a chain or a keystore, the certificate of --key is stored, and with --chain its issuers too.
+
+    With --replace it gets the label and id of the key's old certificate, which is saved to a file and then deleted. If
+    the key has several certificates, --label names the one to replace.
     """
+    if replace and key is None:
+        raise UsageError("--replace", "it renews the certificate of a key", "add --key KEY; for an issuer, omit it")
+    if replace and (allow_duplicate or if_missing):
+        raise UsageError("--replace", "it excludes --allow-duplicate and --if-missing", "omit them")
     if label is None and key is None:
         raise UsageError(
             "the certificate has no name", "neither its key nor a label was given", "add --key KEY or --label NAME"
@@ -245,6 +262,9 @@ def import_certificate(
     if key is not None:
         key_name = choice.key_name(key)
         choice = choice.narrow_to_uri(key_name.uri)
+    if key_name and replace:
+        with _filling_in_file(session):
+            return _renew(session, choice, file, file_certificates, key_name, label, chain=chain)
     replicas = choice.single_token()
     key_id = b""
     new_label = (label or "").encode(errors="surrogateescape")
@@ -262,28 +282,97 @@ def import_certificate(
     )
     # The chain is built even without --chain, to tell the operator what is left out.
     certificate_with_chain = KeyFormats().with_issuers(certificate, file_certificates, connection.clock.now())
-    importer = connection.use(KeyImportExport)
     if chain:
         certificate = certificate_with_chain
-    existing: tuple[Key, ...] = ()
-    if if_missing:
-        check_no_duplicate(allow_duplicate=allow_duplicate)
-        existing = connection.use(ExistingKeys).find_imported(replicas, certificate, import_options, with_id=bool(key))
-    if existing:
-        stored, *issuers = existing
-        report_existing(session, stored)
-    elif chain:
-        session.out.changed = not importer.has_chain(replicas, certificate, import_options, seconds=choice.seconds)
-        stored, *issuers = importer.import_chain(replicas, certificate, import_options, seconds=choice.seconds)
-    else:
-        stored, *issuers = importer.import_object(replicas, certificate, import_options, seconds=choice.seconds)
-    _note_skipped_certificates(session, file_certificates, certificate_with_chain.certificates, chain=chain)
+    with _filling_in_file(session):
+        stored, *issuers = _store(
+            session, choice, certificate, import_options, if_missing=if_missing, with_id=bool(key)
+        )
+    _note_skipped_certificates(session, choice, file_certificates, certificate_with_chain.certificates, chain=chain)
     if key_name and not key_id:
         _advise_id(session, replicas[0], key_name, stored)
     warnings = validity_warnings(certificate, connection.clock.now())
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
     )
+
+
+def _store(
+    session: Session,
+    choice: TokenChoice,
+    certificate: Imported,
+    wanted: ImportOptions,
+    *,
+    if_missing: bool,
+    with_id: bool,
+) -> tuple[Key, ...]:
+    """Store a certificate and the issuers that it carries, and return them as the token lists them."""
+    replicas = choice.single_token()
+    importer = session.connection.use(KeyImportExport)
+    if if_missing:
+        check_no_duplicate(allow_duplicate=wanted.allow_duplicate)
+        if existing := session.connection.use(ExistingKeys).find_imported(
+            replicas, certificate, wanted, with_id=with_id
+        ):
+            report_existing(session, existing[0])
+            return existing
+    if not certificate.certificates:
+        return importer.import_object(replicas, certificate, wanted, seconds=choice.seconds)
+    session.out.changed = not importer.has_chain(replicas, certificate, wanted, seconds=choice.seconds)
+    return importer.import_chain(replicas, certificate, wanted, seconds=choice.seconds)
+
+
+def _renew(
+    session: Session,
+    choice: TokenChoice,
+    file: str,
+    in_file: Sequence[Imported],
+    name: KeyName,
+    label: str | None,
+    *,
+    chain: bool,
+) -> int:
+    """Run `key cert import --replace`. The way back is printed before anything changes."""
+    from hsmctl.key.changing.renew import CertificateRenewal  # slow to import
+
+    service = session.connection.use(CertificateRenewal)
+    old_label = None if label is None else label.encode(errors="surrogateescape")
+    renewal = service.prepare(choice.single_token(), name, old_label, in_file, choice.seconds)
+    warnings = service.check(renewal, name, file, chain=chain, seconds=choice.seconds)
+    old_chain = renewal.old_chain
+    if old_chain:
+        options: dict[str, OptionValue] = {"--chain": bool(old_chain[1:])}
+        if renewal.has_several:
+            options["--label"] = text(renewal.replacement.identity.label)
+        way_back = renewal_command(name_for_renewal(renewal.key), str(service.save(old_chain)), options)
+        session.out.say(f"saved the old certificate {old_chain[0].title}; to go back: " + way_back)
+    try:
+        (stored, *issuers), later_warnings = service.run(renewal, chain=chain, seconds=choice.seconds)
+    except KeyboardInterrupt:
+        session.out.say("the key may now have both certificates; to finish, run the same command again")
+        raise
+    if old_chain:
+        session.out.say("note: programs that have read the old certificate keep it until they are restarted")
+    else:
+        session.out.changed = not set(renewal.objects).issuperset((stored, *issuers))
+        session.out.say(f"{stored.title} is this certificate already, so nothing is replaced")
+    certificate = renewal.certificate
+    _note_skipped_certificates(session, choice, in_file, certificate.certificates, chain=chain)
+    warnings += (*later_warnings, *validity_warnings(certificate, session.connection.clock.now()))
+    return show_imported(
+        session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
+    )
+
+
+@contextmanager
+def _filling_in_file(session: Session) -> Iterator[None]:
+    """Put the typed file in place of FILE in the hint of a refusal."""
+    try:
+        yield
+    except Conflict as error:
+        file, _ = typed_file(session)
+        error.hint = fill_blank(error.hint, "FILE", file)
+        raise
 
 
 def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) -> Imported:
@@ -301,7 +390,7 @@ def _only_certificate(file: str, in_file: Sequence[Imported], *, chain: bool) ->
 
 
 def _note_skipped_certificates(
-    session: Session, in_file: Sequence[Imported], in_chain: Sequence[Imported], *, chain: bool
+    session: Session, choice: TokenChoice, in_file: Sequence[Imported], in_chain: Sequence[Imported], *, chain: bool
 ) -> None:
     """Tell the operator how many certificates of the file were not stored.
 
@@ -309,8 +398,11 @@ def _note_skipped_certificates(
         in_chain: The imported certificate and its issuers.
         chain: Whether --chain was given, so that the issuers were stored.
     """
-    issuer_count = len(in_chain) - 1
-    if issuer_count and not chain:
+    issuer_count = 0
+    if in_chain[1:] and not chain:
+        service = session.connection.use(KeyCertificates)
+        issuer_count = service.count_missing(choice.single_token(), in_chain[1:], seconds=choice.seconds)
+    if issuer_count:
         session.out.say(
             f"note: left out {pluralize(issuer_count, 'issuer')} of the certificate; Java and jarsigner need the whole "
             "chain. To store it, repeat the command with --chain"
@@ -359,9 +451,11 @@ def export_certificate(session: Session, choice: TokenChoice, key: str, encoding
 @with_token_options
 def list_certificates(session: Session, choice: TokenChoice) -> int:
     """List the certificates in a cluster or token."""
-    replica, stored = session.connection.use(KeyCertificates).list_certificates(
+    replica, stored, unread = session.connection.use(KeyCertificates).list_certificates(
         choice.single_token(), seconds=choice.seconds
     )
+    if unread:
+        session.out.say(f"note: {unread}")
     now = session.connection.clock.now()
     rows = tuple(
         TokenCertificateRow(
@@ -373,7 +467,7 @@ def list_certificates(session: Session, choice: TokenChoice) -> int:
         )
         for certificate in stored
     )
-    return session.show(CERTIFICATES, CertificateList(replica=replica, certificates=rows))
+    return session.show(CERTIFICATES, CertificateList(replica=replica, certificates=rows, unread=unread or None))
 
 
 certificates = Noun(

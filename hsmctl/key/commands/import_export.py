@@ -15,6 +15,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.command import Blank, OptionValue
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
@@ -43,6 +44,7 @@ from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.renewal import doubled_id_warnings
 from hsmctl.key.using.exporting import KeyExport
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -362,9 +364,21 @@ def show_imported(
         document = replace(document, sharing=grant_access(choice, key, wanted.access))
         requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
     warnings = (*warnings, *attribute_warnings(requested, [key]))
+    own_certificate = next((part for part in (key, *certificates) if part.is_certificate), None)
+    if own_certificate and (key_id := own_certificate.identity.key_id):
+        with_id = [part for part in created.namesakes if part.identity.key_id == key_id]
+        warnings += tuple(doubled_id_warnings(own_certificate, with_id, *typed_file(session)))
     code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code
+
+
+def typed_file(session: Session) -> tuple[str, dict[str, OptionValue]]:
+    """Return the file of the running import, and the options that read it again. Standard input has no name."""
+    typed = session.typed_command
+    if typed is None or typed.arguments[:1] in ((), ("-",)):
+        return Blank("FILE"), {}
+    return typed.arguments[0], {"--passphrase-file": typed.options.get("--passphrase-file", "")}
 
 
 def check_change_allowed(session: Session, choice: TokenChoice, break_glass: str) -> None:

@@ -54,6 +54,7 @@ from hsmctl.key.rules.copy_rules import (
     check_direction,
     check_keys,
     check_mechanisms,
+    check_storage,
     check_token_takes,
     copy_step,
     copy_template,
@@ -61,6 +62,7 @@ from hsmctl.key.rules.copy_rules import (
     proof_in,
     public_keys_of,
     rename_advice,
+    renewal_on_target,
     same_fingerprint,
     with_serials,
 )
@@ -151,10 +153,11 @@ class KeyCopy(Service):
         def find_namesakes(search: KeySearch) -> None:
             search.find_labels(key.identity.label for key in objects)
             search.find_identities(key.identity for key in objects if not key.identity.label)
-            if has_issuers:  # the target may have them under other labels
-                search.find_certificates()
-            else:
-                search.find_labels(certificate.identity.label for certificate in certificates)
+            search.find_labels(certificate.identity.label for certificate in certificates)
+            search.find_each({"id": key_id} for key in certificates if (key_id := key.identity.key_id))
+            # The target may have the issuers under other labels, and any certificate shows that its storage is on.
+            if has_issuers or (certificates and search.why_no_certificates):
+                search.try_certificates()
 
         target_content, target_inputs = self._read_end(target, "to", find_namesakes)
         label_checks: tuple[Precondition, ...] = ()
@@ -166,7 +169,11 @@ class KeyCopy(Service):
         ]
         uncompared = []
         if if_missing:
-            has_copy = {key: self._has_copy(step, key, target_content, dry_run=dry_run) for key, step in copies}
+            has_copy = {
+                key: not renewal_on_target(key, target_content.keys, target)
+                and self._has_copy(step, key, target_content, dry_run=dry_run)
+                for key, step in copies
+            }
             uncompared = [_uncompared_check(key, target) for key in objects if has_copy[key] is None]
             copies = [(key, step) for key, step in copies if has_copy[key] is False]
         missing = [key for key, _ in copies]
@@ -191,7 +198,8 @@ class KeyCopy(Service):
                 *check_token_takes(objects, target, target_content.facts),
                 *check_copyable(objects, source_content.keys, source),
                 *check_cloudhsm_takes(objects, self.use(CloudHsmLimits).limits_of(target.replica)),
-                *check_keys(missing, target_content.keys, source),
+                *check_keys(missing, target_content.keys, source, target),
+                *check_storage(missing, target_content),
                 *label_checks,
                 *uncompared,
             ),
@@ -264,7 +272,7 @@ class KeyCopy(Service):
             facts = token.objects.describe()
             search = KeySearch.for_token(token)
             find(search)
-            content = TokenContent(facts=facts, keys=search.keys)
+            content = TokenContent(facts=facts, keys=search.keys, storage_off=search.why_no_certificates)
             return content, self.use(PlannedTokens).inputs(replica, token, name)
 
         return self.connection.token_opener.read([end.replica], seconds_left(), read_token)
@@ -472,6 +480,12 @@ def _not_copied_warnings(
     # Whoever copies an issuer does not mean the key of its CA.
     leaves = [key for key in objects if not (key.is_certificate and is_ca_certificate(key))]
     parts = [*certificates_left(objects, on_source), *keys_left(leaves, on_source)]
+    for part in (*objects, *parts):
+        is_new = (part.identity, part.material) not in settled
+        is_refused = part in objects and any(key.identity == part.identity for key in on_target)
+        if is_new and not is_refused and (renewal := renewal_on_target(part, on_target, target)):
+            settled.add((part.identity, part.material))
+            yield f"{target.replica.name} has another certificate for the key of {part.title}; " + renewal
     yield from left_behind_warnings(
         objects, on_source, "not copied", command, lambda part: (part.identity, part.material) not in settled, parts
     )

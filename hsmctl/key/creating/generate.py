@@ -48,6 +48,8 @@ class CreatedKeys:
     """The `x-fingerprint` values for the URIs of keys that share their name with another key."""
     coverage: KeyPresence | None = None
     """What is known about the HSMs of a cluster that is seen as one token."""
+    namesakes: tuple[Key, ...] = ()
+    """The objects that the search for the new ones has found: all with their ids, or without an id their labels."""
 
     @property
     def late(self) -> bool:
@@ -230,11 +232,13 @@ class NewKeys(Service):
             missing_on=tuple(replica.name for replica in waiting),
             fingerprints=fingerprints_for_uris(namesakes),
             coverage=coverage(),
+            namesakes=tuple(namesakes),
         )
 
 
 def _find_again(keys: Sequence[Key], search: KeySearch) -> Sequence[Key]:
-    return search.find_identities(key.identity for key in keys)
+    search.find_identities(key.identity for key in keys)
+    return search.keys
 
 
 def _find_namesakes(spec: KeySpec, search: KeySearch) -> Sequence[Key]:

@@ -20,6 +20,7 @@ from hsmctl.key.creating.interruption import hold_during_creation
 from hsmctl.key.creating.labels import (
     LabelChecks,
     check_not_empty,
+    renewal_hint,
 )
 from hsmctl.key.creating.unwrap_checks import with_size_and_check_value
 from hsmctl.key.finding.cli_reports import ClusterKeys
@@ -187,9 +188,9 @@ def check_existing_copy(copy: Key, template: Mapping[str, object], *, has_value:
     _refuse(copy.identity.label, differences)
 
 
-def _refuse(label: bytes, differences: Sequence[str]) -> None:
+def _refuse(label: bytes, differences: Sequence[str], fix: str = "") -> None:
     if differences:
-        fix = "choose another label, or see " + Command("key find", text(label), cluster=SAME_CLUSTER)
+        fix = fix or "choose another label, or see " + Command("key find", text(label), cluster=SAME_CLUSTER)
         raise AlreadyExists(f"key {text(label)} exists, but not as requested", "; ".join(differences), fix)
 
 
@@ -227,7 +228,7 @@ def _find_file_objects(
     keys = [key for key in holders if key.identity.object_class is imported.object_class]
     if not keys:
         return ()
-    # A renewed certificate is stored beside the old one, and a cluster shows the public objects of all users.
+    # A renewed certificate may be stored beside the old one, and a cluster shows the public objects of all users.
     if imported.object_class in (ObjectClass.CERTIFICATE, ObjectClass.PUBLIC):
         keys = [key for key in keys if _has_value(token, key, imported)] or keys
     differences = [*_template_differences(keys[0], import_template(imported, wanted), with_id=with_id)]
@@ -241,7 +242,8 @@ def _find_file_objects(
         if not copies:
             differences.append("a certificate of the file is not stored")
         keys += [copy for copy in copies[:1] if copy not in keys]
-    _refuse(wanted.label, differences)
+    if differences:
+        _refuse(wanted.label, differences, renewal_hint(token, imported, wanted.label))
     return tuple(keys)
 
 

@@ -29,6 +29,7 @@ from hsmctl.key.creating.labels import (
     LabelChecks,
     check_chain_label,
     read_back,
+    renewal_hint,
 )
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
@@ -98,13 +99,9 @@ class KeyImportExport(Service):
         template = import_template(imported, wanted)
         if wanted.access.has_quorum:
             unwrap_words(_KEY_WRAP, template, wanted.access)  # refuses a type or label before anything is created
-        limits = self.use(CloudHsmLimits)
-        limits.check(replicas, f"import {imported.says}", lambda hsm: hsm.import_limit(template))
+        self.use(CloudHsmLimits).check(replicas, f"import {imported.says}", lambda hsm: hsm.import_limit(template))
         with _suggest_key_only_import(imported):
-            for certificate in certificate_templates(imported, wanted):
-                limits.check(
-                    replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=certificate)
-                )
+            self.check_certificates(replicas, imported, wanted)
         break_glass = self.connection.check_may_write()
 
         def import_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
@@ -151,28 +148,37 @@ class KeyImportExport(Service):
             Conflict: Another certificate has the label, or the id belongs to another key.
             DeviceError: The token refused.
         """
-        for template in certificate_templates(imported, wanted):
-            self.use(CloudHsmLimits).check(
-                replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=template)
-            )
-        break_glass = self.connection.check_may_write()
+        self.check_certificates(replicas, imported, wanted)
+        self.connection.check_may_write()
 
         def store_on_token(replica: Replica, token: Token) -> tuple[Key, ...]:
             if _find_stored_certificate(token, import_template(imported, wanted), wanted) is None:
                 self._check_name(replica, token, imported, wanted)
-            fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
-            details = {"class": imported.object_class, "algorithm": imported.says, "break_glass": break_glass}
-            self.journal.append("key-import", {**fields, **details})
-            with (
-                track_creation_request(wanted.label),
-                self._store_certificates(replica, token, imported, wanted) as certificates,
-            ):
-                stored = tuple(certificates)
-            self.journal.append("key-imported", fields)
+            stored = self.store_chain(replica, token, imported, wanted)
             self.use(CertificateNotes).note_stored(replica, token)
             return stored
 
         return self.connection.token_opener.change(replicas, seconds, store_on_token)
+
+    def check_certificates(self, replicas: Sequence[Replica], imported: Imported, wanted: ImportOptions) -> None:
+        """Refuse the certificates of a file if CloudHSM's limits do not allow one of them."""
+        for template in certificate_templates(imported, wanted):
+            self.use(CloudHsmLimits).check(
+                replicas, "import the certificates", partial(CloudHsmToken.import_limit, template=template)
+            )
+
+    def store_chain(self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions) -> tuple[Key, ...]:
+        """Store what an open token lacks of a certificate and its issuers, without checking the label; return all."""
+        fields = {"on": replica.name, "label": wanted.label, "id": wanted.key_id}
+        details = {"class": imported.object_class, "algorithm": imported.says}
+        self.journal.append("key-import", {**fields, **details, "break_glass": self.connection.check_may_write()})
+        with (
+            track_creation_request(wanted.label),
+            self._store_certificates(replica, token, imported, wanted) as certificates,
+        ):
+            stored = tuple(certificates)
+        self.journal.append("key-imported", fields)
+        return stored
 
     def _check_name(
         self, replica: Replica, token: Token, imported: Imported, wanted: ImportOptions
@@ -180,7 +186,11 @@ class KeyImportExport(Service):
         _check_same_pair(replica, token, imported, wanted)
         is_related = partial(_belongs_to_file, token, imported, wanted)
         der = bytes(imported.template["value"]) if imported.object_class is ObjectClass.CERTIFICATE else b""
-        return self.use(LabelChecks).check_new(replica, token, wanted, imported.object_class, is_related, der)
+        try:
+            return self.use(LabelChecks).check_new(replica, token, wanted, imported.object_class, is_related, der)
+        except AlreadyExists as error:
+            error.hint = renewal_hint(token, imported, wanted.label) or error.hint
+            raise
 
     @contextmanager
     def _store_certificates(

@@ -17,7 +17,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionAdvice
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, OptionValue
 from hsmctl.base.errors import (
     AlreadyExists,
     Conflict,
@@ -46,18 +46,19 @@ from hsmctl.key.rules.labels import (
     missing_key_label_conflicts,
     unrelated_holders,
 )
+from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
 from hsmctl.key.rules.sharing import reports_of
 from hsmctl.sync.replicas.background_session import BackgroundSession
 from hsmctl.token.io.agent_tokens import Token
-from hsmctl.token.key_search import KeySearch, find_same_object, related_keys
+from hsmctl.token.key_search import KeySearch, find_same_object
 from hsmctl.token.rules.key import LONGEST_LABEL, Identity, Key, ObjectClass, text
 from hsmctl.token.rules.key_availability import NEEDED_HSMS
+from hsmctl.token.rules.key_data import Imported
 from hsmctl.token.rules.key_pairs import distinct_keys
 from hsmctl.token.rules.key_purpose import HALVES
-from hsmctl.token.rules.pkcs11_uri import uri_of
 from hsmctl.token.rules.replica import Replica
-from hsmctl.token.rules.stored_certificate import certified_fingerprint
-from hsmctl.token.rules.whole_key import whole_key_of, whole_keys
+from hsmctl.token.rules.stored_certificate import certified_fingerprint, certified_values
+from hsmctl.token.rules.whole_key import whole_keys
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
@@ -220,8 +221,8 @@ class LabelChecks(Service):
         if unrelated_holders([new], holders) != holders:
             holders = [key for key in self.without_other_users(replica, holders) if key.is_certificate]
         fix: str = ANOTHER_LABEL
-        if stored := next((key for key in holders if key.is_certificate), None):
-            fix += _renewal_advice(token, stored, new)
+        if any(key.is_certificate and certified_fingerprint(key) != certified_fingerprint(new) for key in holders):
+            fix += "; the stored certificate is for another key"
         self.check(replica, [new], holders, fix=fix)
 
     def _check_with_cli(
@@ -274,17 +275,22 @@ class LabelChecks(Service):
         return not isinstance(error, Unreachable) or replica.is_single_hsm or lacks_aws
 
 
-def _renewal_advice(token: Token, stored: Key, new: Key) -> str:
-    """Say how `new` takes the place of a stored certificate of the same key. An alias must keep naming its key."""
-    if certified_fingerprint(stored) != certified_fingerprint(new):
-        return "; the stored certificate is for another key"
-    if stored in whole_key_of(stored, related_keys(token, stored)).aliases:
-        return (
-            "; that certificate is the only name of its key. To renew it, store the new one with --label NEW, delete "
-            f"the old one, and rename NEW to {stored.title}"
-        )
-    rename = Command("key rename", uri_of(stored.identity), Blank("OLD"), cluster=SAME_CLUSTER)
-    return "; to renew that certificate, first rename it: " + rename
+def renewal_hint(token: Token, imported: Imported, label: bytes) -> str:
+    """Return the renewal for a file whose label is taken by an earlier certificate of the same key; otherwise empty."""
+    certificate, *issuers = imported.certificates or (imported,)
+    if certificate.object_class is not ObjectClass.CERTIFICATE:
+        return ""
+    der = bytes(certificate.template["value"])
+    for stored in KeySearch.for_token(token).find_labels([label]):
+        if stored.der in (b"", der) or certified_values(stored.der) != certified_values(der):
+            continue
+        whole = KeySearch.for_token(token).find_whole(stored)
+        if not whole.key.is_certificate:
+            options: dict[str, OptionValue] = {"--chain": bool(issuers)}
+            if whole.certificates[1:]:
+                options["--label"] = text(label)
+            return "to renew that certificate: " + renewal_command(name_for_renewal(stored), options=options)
+    return ""
 
 
 def check_not_empty(label: bytes, *, allow_duplicate: bool = False) -> None:

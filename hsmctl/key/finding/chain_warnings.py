@@ -48,6 +48,25 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
             f"this breaks the chain of {_owners(certificates, holders)}, which Java and jarsigner need; to keep it, "
             f"leave out {_issuers(issuers)}"
         )
+    yield from _unused_issuer_warnings(retired, deleted, awaiting_renewal, objects, chains)
+
+
+def replacement_warnings(old: Key, new: Key, objects: Sequence[Key]) -> Iterator[str]:
+    """Yield what Java had with a replaced certificate and lacks now, and the issuers that nothing needs any more."""
+    chains = StoredChains(objects)
+    if chains.issuers([old]) and chains.lacks_issuer(new):
+        yield (
+            f"the issuer of the new certificate {new.title} is not stored; Java and jarsigner need it, unless it is a "
+            "root. Add it to the file, and repeat the command with --chain"
+        )
+    yield from _unused_issuer_warnings([old], {old}, set(), objects, chains)
+
+
+def _unused_issuer_warnings(
+    retired: Sequence[Key], deleted: set[Key], awaiting_renewal: set[Key], objects: Sequence[Key], chains: StoredChains
+) -> Iterator[str]:
+    """Name the issuers that only `retired` certificates need. Those `awaiting_renewal` keep theirs."""
+    holders = _holders(objects)
     unused = [issuer for issuer in chains.issuers(retired) if issuer not in deleted and issuer not in holders]
     if unused:
         needed = chains.issuers(set(objects).difference(unused, retired) | awaiting_renewal)

@@ -68,13 +68,12 @@ class StoredChains:
         return parsed is not None and not (self._signers_of(certificate) or is_issued_by(parsed, parsed))
 
     def is_older(self, certificate: Key, other: Key) -> bool:
-        """Return whether a certificate both begins and ends before the other, or cannot be parsed."""
-        first = self._parsed.get(certificate)
-        second = self._parsed.get(other)
-        if first is None or second is None:
-            return first is None
-        begins_earlier = first.not_valid_before_utc <= second.not_valid_before_utc
-        return begins_earlier and first.not_valid_after_utc < second.not_valid_after_utc
+        """Return whether the other certificate succeeds this one, or this one cannot be parsed."""
+        from hsmctl.key.io.chains import is_newer  # loads cryptography
+
+        if certificate not in self._parsed or other not in self._parsed:
+            return certificate not in self._parsed
+        return is_newer(other.der, certificate.der)
 
     def _add(self, certificate: Key) -> None:
         from cryptography import x509

@@ -79,6 +79,8 @@ _SSH_KEY = re.compile(r"(?<!\S)((?:ssh|ecdsa|sk)-\S{1,60})[ \t]+(AAAA\S+)")
 _BASE64_PEM = "LS0tLS1CRUdJTi"
 """The beginning of PEM that was encoded once more, as in a Kubernetes secret."""
 _TO_PKCS12 = "convert it: keytool -importkeystore -srckeystore FILE -destkeystore new.p12"
+_DER_START = re.compile(rb"\x30[\x81-\x83]")
+_UP_TO_PEM_END = re.compile(rb"[^\x00-\x08]*?-----END [^-]+-----")
 _OTHER_FILES = (
     (b"\xfe\xed\xfe\xed", "a Java keystore (JKS)", _TO_PKCS12),
     (b"\xce\xce\xce\xce", "a Java keystore (JCEKS)", _TO_PKCS12),
@@ -111,6 +113,8 @@ def file_parts(data: bytes) -> list[FilePart]:
     Raises UsageError if the file is damaged, or has a known format that hsmctl does not read.
     """
     text = text_of(data).strip()
+    if not text and b"-----BEGIN " in data and (mixed := _mixed_parts(data)):
+        return mixed
     _refuse_other_formats(data, text)
     is_json = re.match(r'[{\[\s]+["\u201c]\w+.\s*:', text) and "-----BEGIN" not in text
     if '"kty"' in text or is_json:
@@ -161,6 +165,26 @@ def _pem_parts(block: PemBlock) -> list[FilePart]:
     by_label = (content for end, content in _CONTENT_BY_LABEL_SUFFIX.items() if block.label.endswith(end))
     # The content counts more than the label: Windows' certutil calls everything a certificate.
     return _der_parts(block.der) or [FilePart(next(by_label, f"{block.label} block"), block.der)]
+
+
+def _mixed_parts(data: bytes) -> list[FilePart]:
+    """Return the objects of DER and PEM files that were joined; an empty list if `data` is something else."""
+    parts: list[FilePart] = []
+    while data := data.lstrip():
+        if _DER_START.match(data):
+            try:
+                size = parser.peek(data)
+            except ValueError:
+                return []
+            found = _der_parts(data[:size])
+        elif block := _UP_TO_PEM_END.match(data):
+            size = block.end()
+            found = [part for pem in pem_blocks(block[0]) for part in _pem_parts(pem)]
+        else:
+            return parts if text_of(data) else []
+        parts += found
+        data = data[size:]
+    return list(dict.fromkeys(parts))
 
 
 def _der_parts(data: bytes) -> list[FilePart]:

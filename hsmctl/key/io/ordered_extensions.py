@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
@@ -56,8 +57,9 @@ def options_for(extension: x509.ExtensionType | None) -> set[str | None]:
 
 
 def _is_url(text: str) -> bool:
-    """Return whether a client could fetch it; in `host:80/ca.crl`, the host would pass for a scheme."""
-    return is_uri(text) and text.partition(":")[2].startswith("//")
+    """Return whether it is one address that a client could fetch. Only LDAP's may lack a host (RFC 4516)."""
+    has_host = re.match(r"[^:]+://[\w\[]|(?i:ldap):///.", text)
+    return is_uri(text) and bool(has_host) and not re.search(r"[,;]\w+://", text)
 
 
 def _url_option(option: str, name: x509.GeneralName) -> str | None:
@@ -84,6 +86,7 @@ def _oid(text: str) -> x509.ObjectIdentifier:
 def _urls(texts: Iterable[str]) -> Iterator[x509.UniformResourceIdentifier]:
     for text in dict.fromkeys(texts):
         if not _is_url(text):
-            why = "it needs a scheme, and only ASCII characters without blanks"
-            raise UsageError(f"invalid URL {text}", why, "write it like http://pki.example.com/ca")
+            why = "it must be one address, with a scheme and a host, in ASCII characters without blanks"
+            hint = "write it like http://pki.example.com/ca; for several, repeat the option"
+            raise UsageError(f"invalid URL {text}", why, hint)
         yield x509.UniformResourceIdentifier(text)

@@ -20,6 +20,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.key.rules.change_steps import KeyAction, TokenInputs, kind_of
 from hsmctl.key.rules.labels import unrelated_holders
+from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.token.rules.cloudhsm import CloudHsmToken
 from hsmctl.token.rules.key import CLASS_NUMBERS, KEY_TYPES, Key, ObjectClass, Proof, ProofKind
@@ -29,7 +30,9 @@ from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.mechanism import KEY_WRAPS, TokenFacts
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Inventory, Reading, Replica
+from hsmctl.token.rules.stored_certificate import certified_fingerprint
 from hsmctl.token.rules.transport_name import is_software
+from hsmctl.token.rules.whole_key import whole_key_of
 
 _KEY_TYPE_NUMBERS = {name: number for number, name in KEY_TYPES.items()}
 _CREATE_NEW_HINT = "create a new key on the target: " + Command(
@@ -74,6 +77,8 @@ class TokenContent:
 
     facts: TokenFacts
     keys: tuple[Key, ...]
+    storage_off: tuple[str, str] | None = None
+    """The cause and its fix, if the library has certificate storage off and shows no certificate."""
 
 
 def copy_step(key: Key, name: str, source: CopyEnd, target: CopyEnd, tokens: Mapping[str, str]) -> Step:
@@ -173,7 +178,9 @@ def _identified_by(target: CopyEnd, facts: TokenFacts) -> str:
     return f"serial {facts.serial}, not {target.serial}"
 
 
-def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd) -> tuple[Precondition, ...]:
+def check_keys(
+    keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd, target: CopyEnd
+) -> tuple[Precondition, ...]:
     """Return failures for keys whose attributes forbid a copy, or whose class, id and label the target has."""
     names_in_use = {key.identity for key in target_keys}
     failures = []
@@ -181,12 +188,18 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
         if key.identity in names_in_use:
             why = "the target already has an object with this class, id and label"
             what = f"{key.identity} does not exist on the target"
-            failures.append(replace(_not_copyable(key, why), what=what, inputs=CheckMarks(name_taken=True).stored()))
+            fix = renewal_on_target(key, target_keys, target)
+            failures.append(
+                replace(_not_copyable(key, why, fix), what=what, inputs=CheckMarks(name_taken=True).stored())
+            )
         if key.identity.object_class not in SECRET:
             continue
         if "extractable" not in key.attributes:
             why = "it is not extractable"
             fix = _CREATE_NEW_HINT
+            if source.cluster_id and target.cluster_id:
+                replicate = Command("key copy", cluster=None, options={"--replicate": True}, repeats=True)
+                fix = "if one cluster was restored from a backup of the other: " + replicate + "; otherwise " + fix
         elif "wrap_with_trusted" in key.attributes:
             why = "only a trusted key may wrap it, and a copy is wrapped with a temporary key"
             fix = "wrap it with a key that an admin has marked as trusted: " + source.command(
@@ -196,6 +209,25 @@ def check_keys(keys: Sequence[Key], target_keys: Sequence[Key], source: CopyEnd)
             continue
         failures.append(_not_copyable(key, why, fix))
     return tuple(failures)
+
+
+def renewal_on_target(certificate: Key, target_keys: Sequence[Key], target: CopyEnd) -> str:
+    """Return how a renewed certificate reaches a target that has its key and an earlier one; otherwise empty."""
+    certified = certified_fingerprint(certificate)
+    if not certified or any(stored.der == certificate.der for stored in target_keys):
+        return ""
+    for stored in target_keys:
+        if certified_fingerprint(stored) == certified and not whole_key_of(stored, target_keys).key.is_certificate:
+            renewal = renewal_command(name_for_renewal(stored), options={"--chain": True})
+            command = target.command(renewal.verb, *renewal.arguments, options=renewal.options)
+            return f"to renew the certificate on {target.replica.name}, give it the new one's file: " + command
+    return ""
+
+
+def check_storage(selected: Sequence[Key], target: TokenContent) -> Iterator[Precondition]:
+    """Yield a failure if certificates are to be copied through a library that has certificate storage off."""
+    if target.storage_off:
+        yield from (_not_copyable(key, *target.storage_off) for key in selected if key.is_certificate)
 
 
 def rename_advice(new: Sequence[Key], holders: Sequence[Key], end: CopyEnd) -> str:

@@ -1,11 +1,15 @@
 """The sentences that tell the operator what stops working when a key loses a permission or gets a quorum.
 
-The plan of `key set` shows them as warnings, and `key lint` shows them beside its suggested fixes.
+Plans show them as warnings, and `key lint` shows them beside its suggested fixes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
+
+from hsmctl.base.text_format import list_names
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_purpose import USES
 
 QUORUM_STOPS = (
     "a key with a use quorum cannot sign or wrap over PKCS#11, so applications, key csr, key selfsign and key issue "
@@ -23,6 +27,30 @@ _WHAT_STOPS: Mapping[tuple[str, bool | bytes], str] = {
     ("wrap_with_trusted", True): "the key can no longer be exported or copied with an untrusted wrapping key",
 }
 """The consequence of each attribute and its new value."""
+
+
+_READING_USES = frozenset({"decrypt", "unwrap"})
+_CIPHER_TYPES = ("AES", "DES3", "RSA")
+
+
+def reads_stored_data(key: Key, earlier_uses: Collection[str] = ()) -> bool:
+    """Return whether a key can or could decrypt or unwrap. Of a disabled key without a record, the type decides."""
+    if key.identity.object_class not in (ObjectClass.SECRET, ObjectClass.PRIVATE):
+        return False
+    if uses := key.attributes.intersection(USES).union(earlier_uses):
+        return not uses.isdisjoint(_READING_USES)
+    return key.key_type in _CIPHER_TYPES
+
+
+def stored_data_warning(keys: Sequence[Key]) -> str:
+    """Say that stored data still needs these keys, which `reads_stored_data`; empty if there are none."""
+    if not keys:
+        return ""
+    names = list_names([key.title for key in keys])
+    return (
+        f"stored data that was encrypted or wrapped with {names} can no longer be decrypted. Old records and backups "
+        "are seldom read, so a week of being disabled does not show that there are none"
+    )
 
 
 def what_stops(settings: Mapping[str, bool | bytes]) -> str:

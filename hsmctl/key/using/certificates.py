@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import cache, partial
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
@@ -34,13 +34,13 @@ from hsmctl.key.io.certificates import (
     signing_request,
     validity_period,
 )
-from hsmctl.key.io.chains import chain_of, is_self_signed
+from hsmctl.key.io.chains import chain_of, is_newer, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
 from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported
-from hsmctl.token.rules.key_name import KeyName, unique_label
+from hsmctl.token.rules.key_name import KeyName, NoSuchKey, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
@@ -203,6 +203,11 @@ class KeyCertificates(Service):
 
         Raises Conflict if there is none; `hint` is the next step that the error suggests.
         """
+        search.find_related([key])
+        search.find_certificates()
+        if search.why_no_certificates:
+            why, fix = search.why_no_certificates
+            raise Conflict(f"cannot find the certificate of {key.identity}", why, f"{fix}; otherwise: " + hint)
         certificates = search.find_whole(key).certificates
         if not certificates:
             why = f"{replica.name} has no certificate for this key"
@@ -253,11 +258,16 @@ class KeyCertificates(Service):
 
         def export_from_token(replica: Replica, token: Token) -> tuple[bytes, tuple[str, ...]]:
             search = KeySearch.for_token(token)
-            key = search.find_part(name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
             all_certificates = search.find_certificates()
+            try:
+                key = search.find_part(name, (ObjectClass.CERTIFICATE, ObjectClass.PRIVATE), replica.name)
+            except NoSuchKey as error:
+                if search.why_no_certificates:
+                    raise NotFound(f"found no certificate {name.text}", *search.why_no_certificates) from error
+                raise
             if key.is_certificate:
                 data = KeyFormats().encode_public_object(key, {"value": key.der}, encoding)
-                return data, renewal_warnings(all_certificates, key, key.der)
+                return data, renewal_warnings(all_certificates, key, key.der, self.clock.now())
             store = Command("key cert import", Blank("FILE"), cluster=SAME_CLUSTER, options={"--key": name.text})
             namesakes = [other for other in search.keys if other.is_certificate and name.fits(other)]
             if namesakes and not search.find_whole(key).certificates:
@@ -270,22 +280,33 @@ class KeyCertificates(Service):
             stored = self.stored_certificates(replica, search, key, store)
             der = bytes(self.own_certificate(token, key, stored).template["value"])
             data = der if encoding == "der" else PemBlock("CERTIFICATE", der).pem
-            return data, renewal_warnings(all_certificates, key, der)
+            return data, renewal_warnings(all_certificates, key, der, self.clock.now())
 
         return self.connection.token_opener.read(replicas, seconds, export_from_token)
 
     def list_certificates(
         self, replicas: Sequence[Replica], *, seconds: float
-    ) -> tuple[str, tuple[StoredCertificate, ...]]:
-        """Return the name of the first replica that answers, and the certificates stored there."""
+    ) -> tuple[str, tuple[StoredCertificate, ...], str]:
+        """Return the name of the first replica that answers, its certificates, and a note if it may hide them."""
 
-        def read_certificates(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...]]:
+        def read_certificates(replica: Replica, token: Token) -> tuple[str, tuple[StoredCertificate, ...], str]:
             private_fingerprints = cache(partial(_private_fingerprints, token))
-            certificates = token.objects.find({"class": 1})
+            search = KeySearch.for_token(token)
+            certificates = search.find_certificates()
             self.use(CertificateNotes).note_stored(replica, token, certificates)
-            return replica.name, tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
+            stored = tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
+            return replica.name, stored, search.note_on_certificates
 
         return self.connection.token_opener.read(replicas, seconds, read_certificates)
+
+    def count_missing(self, replicas: Sequence[Replica], certificates: Sequence[Imported], *, seconds: float) -> int:
+        """Return how many of these certificates are not stored, under whatever label."""
+
+        def count(_: Replica, token: Token) -> int:
+            stored = {key.der for key in KeySearch.for_token(token).find_certificates()}
+            return sum(certificate.template["value"] not in stored for certificate in certificates)
+
+        return self.connection.token_opener.read(replicas, seconds, count)
 
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
@@ -293,8 +314,8 @@ class KeyCertificates(Service):
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
 
 
-def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes) -> tuple[str, ...]:
-    """Return a warning for each stored certificate of the same key that starts or expires later than `der`.
+def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes, now: datetime) -> tuple[str, ...]:
+    """Return a warning for each stored certificate of the same key that is newer than `der`, or has outlasted it.
 
     Args:
         named: The object that the operator named; it is left out of the comparison.
@@ -302,13 +323,13 @@ def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes) -> tup
     public_key = certified_key(der)
     if not public_key:
         return ()
-    start, end = validity_period(der)
+    _, end = validity_period(der)
     warnings = []
     for other in certificates:
         if other == named or certified_key(other.der) != public_key:
             continue
         other_start, other_end = validity_period(other.der)
-        if other_start > start or other_end > end:
+        if is_newer(other.der, der) or end < now <= other_end:
             name = unique_label(other, certificates) or exact_uris(certificates)(other)
             warnings.append(
                 f"this certificate expires on {end.date()}, and its key also has {other.identity}, valid "

@@ -56,7 +56,7 @@ class KeyExport(Service):
             warnings: tuple[str, ...] = ()
             for key in keys:
                 if key.identity.object_class is ObjectClass.CERTIFICATE:
-                    warnings += renewal_warnings(search.find_certificates(), key, key.der)
+                    warnings += renewal_warnings(search.find_certificates(), key, key.der, self.clock.now())
             return keys[0], b"".join(_encode_public_part(token, key, encoding) for key in keys), warnings
 
         return self.connection.token_opener.read(replicas, seconds, encode_objects)

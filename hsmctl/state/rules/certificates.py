@@ -60,6 +60,8 @@ class SeenCertificate:
     is_authority: bool
     key_id: str = ""
     """The id of a stored certificate in hex, which joins it to its key."""
+    has_key: bool | None = None
+    """For a stored certificate without an id, whether its key is in the cluster; None if nobody has looked."""
     is_dismissed: bool = False
     """Whether an operator has said that its expiry does not matter."""
 

@@ -22,6 +22,7 @@ from hsmctl.state.rules.certificates import (
     OWN_CERTIFICATES,
     CertificateKind,
     CertificateReading,
+    SeenCertificate,
     accepted_at,
     certificate_readings,
 )
@@ -188,13 +189,20 @@ def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
             return Fix(says=f"{says}; then accept it", command=accept)
         case CertificateKind.ANCHOR:
             deregister = Command("mtls deregister", certificate.name, cluster=cluster_id)
-            return Fix(says="give the clients certificates of a new trust anchor, then remove this", command=deregister)
+            says = (
+                "give the clients certificates of a new trust anchor, and restart their applications, or those lose "
+                "their connections; then remove this"
+            )
+            return Fix(says=says, command=deregister)
         case CertificateKind.CLIENT:
             options = {"--client-cert": Blank("PATH"), "--client-key": Blank("PATH")}
             configure = Command("client configure", host, cluster=cluster_id, options=options)
-            return Fix(says=f"put a new certificate on {host}, and configure it", command=configure)
+            return Fix(
+                says=f"put a new certificate on {host}, configure it, and then restart the applications",
+                command=configure,
+            )
         case CertificateKind.STORED:
-            return _stored_renewal_advice(certificate, cluster_id)
+            return _stored_renewal_advice(certificate, _readings(facts)[CertificateKind.STORED, ""], cluster_id)
         case CertificateKind.INTEGRATION:
             apply = Command(
                 "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
@@ -202,13 +210,27 @@ def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
             return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)
 
 
-def _stored_renewal_advice(certificate: ListedCertificate, cluster_id: str) -> Fix:
+def _stored_renewal_advice(listed: ListedCertificate, reading: CertificateReading, cluster_id: str) -> Fix:
     """Return the advice for a certificate in the HSMs. Dismissing only ends the alarm, so it comes second."""
-    dismiss = Command("sync dismiss", certificate.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
+    dismiss = Command("sync dismiss", listed.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
+    certificate = next(stored for stored in reading.certificates if stored.sha256 == listed.sha256)
     options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
-    if certificate.key_id:
-        options["--key"] = f"id:{certificate.key_id}"
+    if _is_of_a_key(certificate):
+        others = [stored for stored in reading.certificates if stored.sha256 != certificate.sha256]
+        options = {"--key": f"id:{certificate.key_id}" if certificate.key_id else certificate.name, "--replace": True}
+        if any(other.key_sha256 == certificate.key_sha256 for other in others):
+            options["--label"] = certificate.name
+        options["--chain"] = any(other.is_authority and other.subject == certificate.issuer for other in others)
     store = Command("key cert import", Blank("FILE"), cluster=cluster_id, options=options)
     return Fix(
         says="have it renewed, and store the new one; if nothing uses it, run " + dismiss + " instead", command=store
     )
+
+
+def _is_of_a_key(certificate: SeenCertificate) -> bool:
+    """Return whether a stored certificate is a key's own. An integration gives an issuer its digest as the id."""
+    if certificate.key_id:
+        return certificate.key_id != certificate.sha256[:16]
+    if certificate.has_key is None:
+        return not certificate.is_authority
+    return certificate.has_key

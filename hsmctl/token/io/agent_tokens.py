@@ -256,6 +256,12 @@ class Token:
         self.uses: TokenUses = TokenUses(self._request, self._parse_keys)
         self.speed: TokenSpeed = TokenSpeed(self._request)
 
+    @property
+    def host(self) -> str:
+        """The client host on which the library runs; empty for this machine."""
+        address = parse_address(self._replica.address)
+        return address.host if isinstance(address, RemoteAddress) else ""
+
     def exchange_versions(self) -> None:
         """Check that both sides use the same protocol version, and that the right HSM answers.
 
@@ -483,8 +489,7 @@ class Token:
 
     def _package_error(self, why: str) -> UsageError:
         """Return the error of a client host without python-pkcs11. Nothing was changed."""
-        address = parse_address(self._replica.address)
-        host = address.host if isinstance(address, RemoteAddress) else self._name
+        host = self.host or self._name
         return UsageError(f"{host} can only list and compare keys", printable(why), install_packages_command(host))
 
     def _library_output(self) -> list[str]:

@@ -29,7 +29,7 @@ class LibrarySetup:
     checks_availability: bool = False
     """Whether the key availability check is on, which allows only keys that two HSMs have."""
     stores_certificates: bool = True
-    """Whether the library's configuration enables certificate storage."""
+    """False if the cluster can store certificates, but the library's configuration does not enable that."""
     hsms: int | None = None
     """The number of the cluster's ACTIVE and DEGRADED HSMs; None if AWS was not asked or did not answer."""
 
@@ -56,6 +56,12 @@ class SlotInfo(NamedTuple):
 
     def __str__(self) -> str:
         return printable(f"{self.slot_id} (label {self.label}, serial {self.serial or 'none'})")
+
+
+def storage_off(host: str) -> tuple[str, str]:
+    """Return the cause and its fix for a host whose library shows no certificates, whatever the cluster stores."""
+    fix = "to turn it on, run there: sudo /opt/cloudhsm/bin/configure-pkcs11 --enable-certificate-storage"
+    return f"certificate storage is off on {host or 'this machine'}", fix
 
 
 def only_slot(replica: Replica, slots: Sequence[SlotInfo]) -> SlotInfo:

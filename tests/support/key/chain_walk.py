@@ -74,24 +74,11 @@ class ChainWalk:
         """Renew as the manual says."""
         chain = self._random.choice(self._authorities).issue(key.name, key.public_pem)
         Path("renewed.pem").write_bytes(as_pem(chain))
-        other = next(self._labels)
-        if key.is_alias:
-            self._do(f"cert import renewed.pem --key {key.name} --label {other} --chain")
-            name = key.name
-            key.name = other
-            key.needs = _digests(chain)
-            self._do(f"delete 'pkcs11:object={name};type=cert'")
-            key.name = name
-            self._do(f"rename {other} {name}")
-            return
-        is_stored = key.name in _certificates(self._rows).values()
-        if is_stored:
-            self._do(f"rename 'pkcs11:object={key.name};type=cert' {other}")
+        has_certificate = self._site.key(f"cert export {key.name}", DONE_OR_REFUSED).code == ExitCode.OK
         key.needs = _digests(chain)
         takes_id = self._random.choice((True, False))  # the import advises one, and keys without it must work too
-        self._do(f"cert import renewed.pem --key {key.name} --chain", pastes=takes_id)
-        if is_stored:
-            self._do(f"delete 'pkcs11:object={other};type=cert'")
+        replace = "--replace" if has_certificate else ""
+        self._do(f"cert import renewed.pem --key {key.name} --chain {replace}", pastes=takes_id or has_certificate)
 
     def _rename(self, key: KeyInUse) -> None:
         old_name = key.name

@@ -1,0 +1,195 @@
+"""Runs `key cert import --replace`, which puts a renewed certificate in the place of a key's stored one.
+
+The old certificate is saved, the new one is stored, and only then is the old one deleted. So the key has a certificate
+at every moment, and what the token holds tells a repeated command what is left to do.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial, Unreachable, reason
+from hsmctl.base.pem import PemBlock
+from hsmctl.base.private_files import private_folder, write_private
+from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.cluster.guards import Guards
+from hsmctl.connection import Service
+from hsmctl.key.changing.foreign_certificates import ForeignCertificates
+from hsmctl.key.creating.importing import KeyImportExport
+from hsmctl.key.finding.chain_warnings import replacement_warnings
+from hsmctl.key.finding.stored_chains import StoredChains
+from hsmctl.key.io.certificates import certified_key, validity_warnings
+from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.renewal import Replacement, choose_replacement
+from hsmctl.key.using.certificates import KeyCertificates
+from hsmctl.token.io.agent_tokens import Token
+from hsmctl.token.key_search import KeySearch
+from hsmctl.token.rules.key import Key, ObjectClass
+from hsmctl.token.rules.key_data import Imported
+from hsmctl.token.rules.key_name import KeyName, NoSuchKey
+from hsmctl.token.rules.key_record import deletion_record
+from hsmctl.token.rules.replica import Replica
+
+SAVED_FOLDER = "replaced-certificates"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Renewal:
+    """A renewal that has passed its checks."""
+
+    replica: Replica
+    key: Key
+    certificate: Imported
+    """The new certificate, with the issuers that its file has."""
+    replacement: Replacement
+    objects: tuple[Key, ...]
+    """The parts of the key, and all certificates of the token."""
+
+    @property
+    def has_several(self) -> bool:
+        """Whether the key keeps other certificates beside the new one."""
+        replacement = self.replacement
+        own = [key for key in self.objects if key.der and certified_key(key.der) == self.certificate.public_key]
+        return any(
+            key.identity != replacement.identity and key not in (replacement.old, *replacement.strays) for key in own
+        )
+
+    @property
+    def old_chain(self) -> list[Key]:
+        """The certificate to replace, followed by its stored issuers; empty if it is replaced already."""
+        old = self.replacement.old
+        return [old, *StoredChains(self.objects).issuers([old])] if old else []
+
+
+class CertificateRenewal(Service):
+    """Renews stored certificates. `seconds` is the time limit for each login and the work after it."""
+
+    def prepare(
+        self,
+        replicas: Sequence[Replica],
+        name: KeyName,
+        label: bytes | None,
+        in_file: Sequence[Imported],
+        seconds: float,
+    ) -> Renewal:
+        """Find the key, its certificate in the file, and the stored one to replace.
+
+        Raises Conflict if one of them is missing, or the key has several certificates and none is named.
+
+        Args:
+            name: Names the key, or the certificate to replace.
+            label: The label of the certificate to replace, if the operator gave one.
+        """
+
+        def read(replica: Replica, token: Token) -> Renewal:
+            search = KeySearch.for_token(token)
+            key, named = _find_key(search, name, replica)
+            certificate = self.use(KeyCertificates).own_certificate(token, key, in_file)
+            stored = search.find_certificates()
+            if search.why_no_certificates:
+                raise NotFound("found no certificate to replace", *search.why_no_certificates)
+            own = [other for other in stored if certified_key(other.der) == certificate.public_key]
+            if label is not None:
+                named = [other for other in named or own if other.identity.label == label]
+            replacement = choose_replacement(key, own, named, bytes(certificate.template["value"]))
+            search.find_related([key, *StoredChains(stored).issuers(own)])
+            with_issuers = KeyFormats().with_issuers(certificate, in_file, self.clock.now())
+            return Renewal(
+                replica=replica, key=key, certificate=with_issuers, replacement=replacement, objects=search.keys
+            )
+
+        return self.connection.token_opener.read(replicas, seconds, read)
+
+    def check(self, renewal: Renewal, name: KeyName, file: str, *, chain: bool, seconds: float) -> list[str]:
+        """Refuse a renewal that would stop applications, or that a hold forbids; return warnings.
+
+        A saved certificate need not be valid any more, or there would be no way back.
+        """
+        if renewal.replacement.old is None:
+            return []
+        old, *old_issuers = renewal.old_chain
+        what = f"cannot replace the certificate {old.title}"
+        is_way_back = Path(file).resolve().parent == self._saved_folder.resolve()
+        for why in validity_warnings(replace(renewal.certificate, certificates=()), self.clock.now()):
+            if not is_way_back:
+                raise Conflict(what, why, "give a certificate that is valid now")
+        stored = {key.der for key in renewal.objects}
+        _, *issuers = renewal.certificate.certificates
+        if old_issuers and not chain and any(issuer.template["value"] not in stored for issuer in issuers[:1]):
+            why = f"Java and jarsigner need the new issuer {issuers[0].says}, which is not stored"
+            repeat = Command("key cert import", cluster=SAME_CLUSTER, options={"--chain": True}, repeats=True)
+            raise Conflict(what, why, repeat)
+        if cluster_id := renewal.replica.known_cluster_id:
+            self.use(Guards).check_hold(cluster_id).check()
+        return self.use(ForeignCertificates).check_owner(renewal.replica, renewal.objects, old, name, seconds)
+
+    def save(self, old_chain: Sequence[Key]) -> Path:
+        """Write a certificate and its issuers to a file in the state folder; raise Unreachable if that fails."""
+        path = self._saved_folder / f"{hashlib.sha256(old_chain[0].der).hexdigest()[:16]}.pem"
+        try:
+            private_folder(self._saved_folder)
+            write_private(path, b"".join(PemBlock("CERTIFICATE", key.der).pem for key in old_chain))
+        except OSError as error:
+            what = f"cannot save the old certificate as {path}"
+            raise Unreachable(what, reason(error), "make that folder writable, with free space") from error
+        return path
+
+    def run(self, renewal: Renewal, *, chain: bool, seconds: float) -> tuple[tuple[Key, ...], list[str]]:
+        """Store the new certificate and delete the old one; return the new one with its issuers, and warnings.
+
+        Raises Partial if the key is left with both.
+        """
+        replacement = renewal.replacement
+        certificate = renewal.certificate
+        if not chain:
+            certificate = replace(certificate, certificates=certificate.certificates[:1])
+        _, key_id, label = replacement.identity
+        wanted = ImportOptions(label=label, key_id=key_id, allow_duplicate=True)
+        importer = self.use(KeyImportExport)
+        importer.check_certificates([renewal.replica], certificate, wanted)
+        with self.connection.token_opener.open_first([renewal.replica], seconds) as (replica, token):
+            stored = importer.store_chain(replica, token, certificate, wanted)
+            if replacement.old is not None:
+                try:
+                    for surplus in (*replacement.strays, replacement.old):
+                        self._delete(replica, token, surplus)
+                except (Conflict, Denied, DeviceError, Unreachable) as error:
+                    what = "the new certificate is stored, but the old one may still be there"
+                    raise Partial(what, str(error), "run the same command again") from error
+            self.use(CertificateNotes).note_stored(replica, token, deleted=replacement.old)
+        if replacement.old is None:
+            return stored, []
+        objects = [key for key in dict.fromkeys((*renewal.objects, *stored)) if key not in replacement.strays]
+        return stored, list(replacement_warnings(replacement.old, stored[0], objects))
+
+    def _delete(self, replica: Replica, token: Token, certificate: Key) -> None:
+        """Delete a certificate unless a colleague has done so, and read that back."""
+        if KeySearch.for_token(token).find_again([certificate]):
+            token.objects.destroy(certificate)
+            if KeySearch.for_token(token).find_again([certificate]):
+                why = "the token accepted its deletion, but still lists it"
+                raise Conflict(f"{certificate.title} was not deleted", why)
+            self.journal.append("key-deleted", deletion_record(certificate, replica))
+
+    @property
+    def _saved_folder(self) -> Path:
+        return self.connection.settings.state_folder / SAVED_FOLDER
+
+
+def _find_key(search: KeySearch, name: KeyName, replica: Replica) -> tuple[Key, list[Key] | None]:
+    """Return the key that a name means, and if it is only the name of certificates, those too."""
+    try:
+        return search.find_part(name, (ObjectClass.PRIVATE, ObjectClass.PUBLIC), replica.name), None
+    except NoSuchKey as error:
+        named = [key for key in search.keys if key.is_certificate and name.fits(key)]
+        keys = {search.find_whole(certificate).key for certificate in named}
+        if len(keys) == 1 and not (key := keys.pop()).is_certificate:
+            return key, named
+        if named:
+            error.hint = "a certificate without a key, such as an issuer's, is stored with --label NEW and no --replace"
+        raise
