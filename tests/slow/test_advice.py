@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from functools import lru_cache
 
 import pytest
+from support.advice.causes import SCENES_BY_CAUSE, expiring_anchor
 from support.advice.incident import follow_incident
 from support.advice.scenes import NO_SINGLE_READING, STRICT_CLIENTS
 from support.advice.two_clusters import two_clusters
@@ -73,6 +74,20 @@ def follow_each_side(lab, faults):
     if follower.saw_a_choice:
         follow_incident(lab, faults, side=0)
     return follower
+
+
+@pytest.mark.parametrize(
+    ("cause", "name"), [(cause, name) for cause in SCENES_BY_CAUSE for name in SCENES_BY_CAUSE[cause]]
+)
+def test_the_application_works_after_the_step_of_each_cause(lab_on, cause, name):
+    follower = SCENES_BY_CAUSE[cause][name](lab_on("peering"))
+    assert cause in follower.causes, follower.transcript
+    assert follower.changed_the_lab, follower.transcript
+
+
+def test_the_application_notices_a_missing_restart(lab_on):
+    with pytest.raises(AssertionError, match="has lost its connection"):
+        expiring_anchor(lab_on("peering"), restarts=False)
 
 
 @pytest.mark.parametrize("number", range(PAIRS))

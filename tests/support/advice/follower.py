@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from support.advice.two_clusters import TwoClusters
@@ -56,6 +58,15 @@ class Follower:
     checks: tuple[str, ...] = CHECKS
     side: int = -1
     """Which side of a choice is taken; asking somebody counts as the first."""
+    knowledge: Mapping[str, str] = field(default_factory=dict)
+    """What this operator puts in place of a blank."""
+    chores: Mapping[str, Callable[[], object]] = field(default_factory=dict)
+    """What the operator does by hand, each only if a sentence matches its pattern."""
+    reads_plans: bool = False
+    """Whether a change is first run with --dry-run, for the chores that its plan asks for."""
+    notes_causes: bool = False
+    causes: set[str] = field(default_factory=set)
+    """With `notes_causes`, those that `status` has reported."""
     steps: list[str] = field(default_factory=list)
     """The printed commands that were run."""
     handed_on: str = ""
@@ -78,6 +89,8 @@ class Follower:
         else:
             alarm = self._first_alarm()
         while alarm:
+            if self.notes_causes:
+                self._note_causes()
             steps = printed_steps(alarm)
             assert steps, f"a problem has no next step\n{self.transcript}"
             sides = [side for side in min(steps, key=_reluctance) if not _SMALLER_SIZE.search(side)]
@@ -90,6 +103,17 @@ class Follower:
                 return
             alarm = alarm or self._first_alarm()
 
+    def _note_causes(self) -> None:
+        answer = self.lab.run("hsmctl status --context prod -o json").out
+        (document, _) = json.JSONDecoder().raw_decode(answer[answer.index("{") :])
+        self.causes.update(row["cause"] for cluster in document["data"]["clusters"] for row in cluster["findings"])
+
+    def _do_chores(self, text: str) -> bool:
+        due = [chore for pattern, chore in self.chores.items() if re.search(pattern, text)]
+        for chore in due:
+            chore()
+        return bool(due)
+
     def _first_alarm(self) -> str:
         return next(filter(None, (self._run(f"hsmctl {check} --context prod") for check in self.checks)), "")
 
@@ -100,7 +124,9 @@ class Follower:
         self._taken[step] += 1
         assert self._taken[step] <= 2, f"a loop at: {step!r}\n{self.transcript}"
         assert len(self.steps) < _MOST_STEPS, f"no end\n{self.transcript}"
-        if _WHO.search(sentence):
+        if self._do_chores(sentence):
+            self.changed_the_lab = True
+        elif _WHO.search(sentence):
             self.handed_on = " ".join(step.split())
         elif "after the next backup" in sentence:
             self.lab.inject("backup-taken")
@@ -111,11 +137,16 @@ class Follower:
             assert command, f"neither a command nor somebody to ask: {step!r}\n{self.transcript}"
         if not command:
             return ""
-        line = " ".join(_OWN_KNOWLEDGE.get(word, word) for word in command[1].split(" "))
+        line = command[1]
+        for blank, value in self.knowledge.items():
+            line = line.replace(blank, value)
+        line = " ".join(_OWN_KNOWLEDGE.get(word, word) for word in line.split(" "))
         if self.handed_on and _BLANK.search(line):
             return ""  # it needs the answer
         self.steps.append(line)
         if not _READS.match(line):
+            if self.reads_plans:
+                self._do_chores(self.lab.run(f"{line} --dry-run").text)
             self.changed_the_lab = True
             self._taken = Counter({taken: count for taken, count in self._taken.items() if not _READS.search(taken)})
         return self._run(line)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from support.advice.application import KEY, Application
 from support.advice.follower import CHECKS, Follower
 from support.advice.scenes import NO_SINGLE_READING, SCENES, STRICT_CLIENTS, Scene
 from support.advice.truth import Truth, rule_of_app1
@@ -14,12 +15,11 @@ from support.lab.live_lab import until
 
 from hsmctl.lab.faults.fault import KINDS, Family, Parameter
 
-KEY = "db-kek-000"
 
-
-def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> Follower:
+def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1, *, notes_causes: bool = False) -> Follower:
     """The faults are on the second HSM of `orders`."""
     lab.restore()
+    application = Application(lab)
     hsm_ids = [node["hsm_id"] for node in lab.nodes(lab.orders)]
     shell("cp lab/ca/customer-ca.pem own.pem")
     scenes = [SCENES.get(name, Scene()) for name in faults]
@@ -30,7 +30,9 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
         _prepare(lab, scene.after)
     lab.skip(2 * 60)
     truth = Truth(lab)
-    follower = Follower(lab, (*CHECKS, *(scene.check for scene in scenes if scene.check)), side)
+    follower = Follower(
+        lab, (*CHECKS, *(scene.check for scene in scenes if scene.check)), side, notes_causes=notes_causes
+    )
     follower.follow(scenes[0].opening)
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
     assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
@@ -40,6 +42,7 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1) -> 
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"
+        assert application.can_start(), follower.transcript
     is_changed = follower.changed_the_lab or any(scene.before for scene in scenes)
     if not is_changed and all(name in KINDS and KINDS[name].family is Family.CLOUD for name in faults):
         lab.call("clear", fault_id=None)

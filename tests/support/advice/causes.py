@@ -1,0 +1,216 @@
+"""For each cause that `status` can report: a scene in which its step is followed, or the reason why there is none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from cryptography import x509
+from slow.interruptions import die_at
+from support.advice.application import USER, Application
+from support.advice.follower import Follower
+from support.advice.incident import follow_incident
+from support.advice.scenes import NO_SINGLE_READING
+from support.advice.two_clusters import TwoClusters
+from support.forked_runs import CLIENT, KILLED, hsmctl, shell
+
+from hsmctl.state.rules.certificates import CertificateKind
+from hsmctl.status.rules.problem import Cause
+
+CauseScene = Callable[[TwoClusters], Follower]
+"""Makes the problem, follows the advice, and asserts what an outsider sees."""
+ROTATED = "Rotated-this-week-7"
+_CLI = CLIENT / "bin/cloudhsm-cli"
+_NEW_KEY = "openssl req -x509 -newkey rsa:2048 -nodes"
+
+
+def begin(lab: TwoClusters) -> Application:
+    lab.restore()
+    return Application(lab)
+
+
+def do(lab: TwoClusters, line: str) -> str:
+    ended = lab.run(f"hsmctl {line} --context prod")
+    assert ended.code == 0, ended.text
+    return ended.text
+
+
+def follow(lab: TwoClusters, application: Application, **knows) -> Follower:
+    follower = Follower(lab, notes_causes=True, **knows)
+    follower.follow()
+    assert application.can_start(), follower.transcript
+    return follower
+
+
+def faults(*names: str) -> CauseScene:
+    return partial(follow_incident, faults=names, notes_causes=True)
+
+
+def client_certificate(name: str, ca: str, days: int) -> dict[str, str]:
+    leaf = f"-CA {ca}.crt -CAkey {ca}.key -addext basicConstraints=CA:FALSE"
+    shell(f"umask 077; {_NEW_KEY} -keyout {name}.key -out {name}.crt -subj /CN=app1 -days {days} {leaf}")
+    return {"--client-cert": str(Path(f"{name}.crt").absolute()), "--client-key": str(Path(f"{name}.key").absolute())}
+
+
+def present_new_ca(lab: TwoClusters, ca: str, ca_days: int = 3650, days: int = 365) -> None:
+    shell(f"{_NEW_KEY} -keyout {ca}.key -out {ca}.crt -subj /CN={ca} -days {ca_days}")
+    do(lab, f"mtls register {ca}.crt --cluster orders")
+    options = " ".join(f"{option} {path}" for option, path in client_certificate(f"of-{ca}", ca, days).items())
+    do(lab, f"client configure app1 --cluster orders {options}")
+
+
+def expiring_anchor(lab: TwoClusters, *, restarts: bool = True) -> Follower:
+    application = begin(lab)
+    present_new_ca(lab, "old", ca_days=10)
+    do(lab, "mtls status orders")
+    chores = {"certificates of a new trust anchor": partial(present_new_ca, lab, "new")}
+    if restarts:
+        chores["restart"] = application.restart
+    with application.running():
+        follower = follow(lab, application, chores=chores)
+        assert application.is_connected(), f"the application has lost its connection\n{follower.transcript}"
+    return follower
+
+
+def expiring_client_certificate(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    present_new_ca(lab, "clients", days=10)
+    lab.run("hsmctl client check app1 --cluster orders --context prod")
+    renewed = client_certificate("renewed", "clients", 365)
+    follower = follow(
+        lab, application, knowledge={f"{option} PATH": f"{option} {renewed[option]}" for option in renewed}
+    )
+    for configuration in (CLIENT / "etc").glob("cloudhsm-*.cfg"):
+        assert renewed["--client-cert"] in configuration.read_text(), configuration
+    return follower
+
+
+def expiring_stored_certificate(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    do(lab, "key generate EC --label releases --for sign --cluster orders")
+    for days in (5, 400):
+        Path(f"{days}.pem").unlink(missing_ok=True)
+        do(lab, f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem --cluster orders")
+    do(lab, "key cert import 5.pem --key releases --cluster orders")
+    follower = follow(lab, application, knowledge={"FILE": "400.pem"})
+    renewed = x509.load_pem_x509_certificate(Path("400.pem").read_bytes())
+    for hsm in lab.nodes(lab.orders):
+        assert _stored_serials(lab, hsm["hsm_id"], "5.pem", "400.pem") == [renewed.serial_number], follower.transcript
+    return follower
+
+
+def _stored_serials(lab: TwoClusters, hsm_id: str, *files: str) -> list[int]:
+    """The serial numbers of those certificates that an HSM has in its files."""
+    content = b"".join(path.read_bytes() for path in lab.files.node(hsm_id).tokens.glob("*/*.object"))
+    certificates = (x509.load_pem_x509_certificate(Path(file).read_bytes()) for file in files)
+    return [certificate.serial_number for certificate in certificates if certificate.signature in content]
+
+
+def _rotate_without_hsmctl(lab: TwoClusters, application: Application) -> dict[str, Callable[[], object]]:
+    """Return the chore of an operator who knows the application's new password."""
+    do(lab, "sync check orders")
+    admin = f"admin:{lab.files.secret('admin').read_text().strip()}"
+    change = f"user change-password --username {USER} --role crypto-user --password {ROTATED}"
+    shell(f"{_CLI} {change}", CLOUDHSM_ROLE="admin", CLOUDHSM_PIN=admin)
+    application.password = ROTATED
+    return {"(?i)store the current password": lambda: lab.files.secret(USER).write_text(ROTATED)}
+
+
+def rotated_password(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    return follow(lab, application, chores=_rotate_without_hsmctl(lab, application))
+
+
+def locked_after_rotation(lab: TwoClusters) -> Follower:
+    """A forgotten job with the old password locks the user, before hsmctl has tried its own."""
+    application = begin(lab)
+    chores = _rotate_without_hsmctl(lab, application)
+    for hsm in lab.nodes(lab.orders):
+        lab.inject("user-locked", user=USER, hsm=hsm["hsm_id"])
+    lab.skip(5 * 60)
+    return follow(lab, application, chores=chores, reads_plans=True)
+
+
+def old_backup(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    lab.skip(27 * 3600)
+    follower = follow(lab, application)
+    assert len(lab.nodes(lab.orders)) <= 3, follower.transcript
+    return follower
+
+
+def deleted_hsm(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    hsm_id = lab.nodes(lab.orders)[1]["hsm_id"]
+    shell(f"aws cloudhsmv2 delete-hsm --cluster-id {lab.orders} --hsm-id {hsm_id} --profile prod")
+    lab.skip(10 * 60)
+    follower = follow(lab, application)
+    assert len({hsm["zone"] for hsm in lab.nodes(lab.orders)}) == 2, follower.transcript
+    return follower
+
+
+def forgotten_hold(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    do(lab, "sync hold set orders --reason audit")
+    return follow(lab, application, knowledge={"TEXT": "over"})
+
+
+def killed_rotation(lab: TwoClusters) -> Follower:
+    """The application reads its password where hsmctl stores it, as soon as the rotation has ended."""
+    application = begin(lab)
+    line = f"user change-password {USER} --cluster orders --confirm {lab.orders[-6:]} --context prod"
+    hsmctl(line, (KILLED,), prepare=partial(die_at, "step-done", 3))
+    follower = Follower(lab, notes_causes=True)
+    follower.follow()
+    application.password = lab.files.secret(USER).read_text().strip()
+    assert application.can_start(), follower.transcript
+    return follower
+
+
+CERTIFICATE_SCENES: dict[CertificateKind, CauseScene] = {
+    CertificateKind.ANCHOR: expiring_anchor,
+    CertificateKind.CLIENT: expiring_client_certificate,
+    CertificateKind.STORED: expiring_stored_certificate,
+}
+CERTIFICATE_REASONS = {
+    CertificateKind.CLUSTER: "only AWS can renew it; the step dismisses the alarm, and changes nothing",
+    CertificateKind.INTEGRATION: "it needs a server: tests/slow/test_renewal_by_status.py asks NGINX with curl",
+}
+SCENES_BY_CAUSE: dict[Cause, dict[str, CauseScene]] = {
+    Cause.STATE: {"degraded": faults("hsm-degraded")},
+    Cause.UNHEALTHY: {"down": faults("node-down")},
+    Cause.TOO_FEW: {"deleted": deleted_hsm},
+    Cause.TOO_OLD: {"backup": old_backup},
+    Cause.EXPIRY: {str(kind): scene for kind, scene in CERTIFICATE_SCENES.items()},
+    Cause.MISSING: {"key": faults("key-missing"), "user": faults("user-missing")},
+    Cause.DIFFERS: {"attribute": faults("key-attribute"), "locked": locked_after_rotation},
+    Cause.LASTING_GAP: {"unlisted": faults(NO_SINGLE_READING, "key-missing")},
+    Cause.LOGIN_REFUSED: {"rotated": rotated_password},
+    Cause.NOT_CONNECTED: {"ca": faults("client-ca")},
+    Cause.CLIENT_SETUP: {"stale": faults("client-stale")},
+    Cause.PATH: {"group": faults("net-group")},
+    Cause.HELD: {"forgotten": forgotten_hold},
+    Cause.INTERRUPTED: {"rotation": killed_rotation},
+}
+_NO_STEP = "nothing is wrong, so there is no step"
+_ONLY_READS = "its step only reads, or waits"
+REASONS = {
+    Cause.NONE: _NO_STEP,
+    Cause.NOT_USED: _NO_STEP,
+    Cause.PARKED: "it is no alarm; tests/support/routine/jobs.py brings a parked cluster back",
+    Cause.RESTORE_TEST: _ONLY_READS,
+    Cause.UNREAD: _ONLY_READS,
+    Cause.SLOW: _ONLY_READS,
+    Cause.NO_METRIC: "its own step only reads; an HSM that turns out to be dead gets the step of an unhealthy one",
+    Cause.LIMIT: "it prints no command: the operator chooses what to remove",
+    Cause.MIGRATION: _ONLY_READS,
+    Cause.DRILL_FAILED: "its step is another restore test, which changes only a temporary cluster",
+    Cause.COPYING: _ONLY_READS,
+    Cause.CHANGING: _ONLY_READS,
+    Cause.NOT_SEEN: _ONLY_READS,
+    Cause.CHECK_FAILED: _ONLY_READS,
+    Cause.LINK_DOWN: _ONLY_READS,
+    Cause.PROBE_FAILED: _ONLY_READS,
+    Cause.LEFT_BEHIND: "it deletes what no application uses; tests/model/test_repairs_beside_aws.py counts the keys",
+}
