@@ -61,6 +61,9 @@ def run(
     drop_pending_output()
     if app.bug is not None:
         raise app.bug
+    if not app.return_code:  # after a signal, the terminal may be gone
+        for line in app.open_change_lines():
+            command.out.say(line)
     return _exit_code(app.return_code or 0)
 
 
@@ -89,10 +92,10 @@ def named_screen(words: Sequence[str], is_cluster: Callable[[str], bool] = lambd
     if screen is None and not rest and (name.startswith("cluster-") or is_cluster(name)):
         return "overview", name
     if screen is None:
-        screens = ", ".join(noun.name for noun in NOUNS)
+        screens = ", ".join(noun.offered_name for noun in NOUNS)
         raise UsageError(f"screen or cluster {name}", "it does not exist", f"name a cluster, or one of {screens}")
     if rest and not screen.takes:
-        raise UsageError(f"screen {screen.name}", "it takes no name", f"hsmctl ui {screen.name}")
+        raise UsageError(f"screen {name}", "it takes no name", f"hsmctl ui {screen.offered_name}")
     return screen.name, " ".join(rest)
 
 

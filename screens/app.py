@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING, ClassVar, cast
 
 from textual import on, work
@@ -33,7 +34,16 @@ from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals
 from hsmctl.screens.state.background.background_threads import call, start
-from hsmctl.screens.state.commands.command_list import FLEET, HSM, INITIALIZATION, KEY, OVERVIEW, SYNC, TOKENS
+from hsmctl.screens.state.commands.command_list import (
+    FLEET,
+    HSM,
+    INITIALIZATION,
+    KEY,
+    OVERVIEW,
+    SYNC,
+    TOKENS,
+    screen_name,
+)
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.session.other_contexts import OtherContexts
 from hsmctl.screens.state.session.session_group import (
@@ -44,7 +54,7 @@ from hsmctl.screens.state.session.session_group import (
     open_sessions,
 )
 from hsmctl.screens.views.fleet.screen import FleetScreen
-from hsmctl.screens.widgets.theme import SCREEN_CSS, WINDOW_CSS
+from hsmctl.screens.widgets.theme import DARK, SCREEN_CSS, WINDOW_CSS
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
@@ -105,8 +115,10 @@ class HsmctlApp(SessionApp):
         )
         self._handles_signals = handles_signals
         self._previous_location: ScreenLocation | None = None
+        self._jump_origins: list[ScreenLocation] = []
+        """The screens from which jumps have led here since a tab was last chosen, oldest first."""
         self._left_sessions: list[ContextSession] = []
-        """The sessions of earlier contexts and regions that had a change running when they were left."""
+        """The sessions of earlier contexts and regions in which a change was running or was begun."""
         self._start_on = start_on
         self._first_screen = first_screen
         self._screens_by_key: dict[str, BaseScreen] = {}
@@ -147,6 +159,26 @@ class HsmctlApp(SessionApp):
         """Show the keys of a token, or the comparison of its context's tokens."""
         self._visit(ScreenLocation(noun, token.cluster, None, token))
 
+    @property
+    def jump_origin(self) -> str:
+        """The name of the screen from which the last jump began; empty if the current one was chosen as a tab."""
+        return self._jump_origins[-1].noun if self._jump_origins else ""
+
+    def return_from_jump(self) -> None:
+        """Show the screen from which the last jump began."""
+        self._visit(self._jump_origins.pop(), is_jump=False)
+
+    def forget_jumps(self) -> None:
+        """Let escape lead up from the current screen, and not back."""
+        self._jump_origins.clear()
+
+    def open_change_lines(self) -> list[str]:
+        """Return the lines about the changes that were begun here and are still open. This reads the journal."""
+        from hsmctl.screens.state.session.open_changes import open_change_lines
+
+        sessions = (*self._left_sessions, *self.sessions.members)
+        return [line for session in sessions for line in open_change_lines(session)]
+
     def show_client(self, name: str) -> None:
         """Select a client on the current screen, if that lists clients; nothing without a name."""
         if name:
@@ -160,6 +192,7 @@ class HsmctlApp(SessionApp):
     def show_fleet(self) -> None:
         """Make the fleet screen show the clusters of `self.sessions`, after that was replaced."""
         self._previous_location = None
+        self.forget_jumps()
         if isinstance(self.screen, FleetScreen):
             self.screen.move(self.sessions)
 
@@ -229,14 +262,18 @@ class HsmctlApp(SessionApp):
         if self._previous_location is None:
             self.notify("no other screen was shown yet")
         else:
-            self._visit(self._previous_location)
+            self.forget_jumps()
+            self._visit(self._previous_location, is_jump=False)
 
     def action_theme(self, name: str = "") -> None:
         """Set the theme, or offer a choice."""
-        if name in self.available_themes:
-            self.theme = name
-        else:
+        full_names = (name, f"hsmctl-{name}", DARK.name if name == "dark" else "")
+        if not name:
             self.search_themes()
+        elif theme := next((each for each in full_names if each in self.available_themes), ""):
+            self.theme = theme
+        else:
+            self.notify(f"There is no theme {name}; :theme lists them", severity="warning", markup=False)
 
     @property
     def _own_runs(self) -> list[tuple[RunningChange, ContextSession]]:
@@ -317,7 +354,7 @@ class HsmctlApp(SessionApp):
         self._cluster_id = ""
         self.last_token = None
         self._start_on = OVERVIEW.name
-        self._left_sessions += [session for session in self.sessions.members if session.running]
+        self._left_sessions += [session for session in self.sessions.members if session.running or session.fleet.runs]
         self.sessions = open_sessions(opened, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
@@ -327,7 +364,7 @@ class HsmctlApp(SessionApp):
         """Import all screens on a thread, so that the first `:` command need not wait for the imports."""
         start(commands_by_screen)
 
-    def _visit(self, location: ScreenLocation) -> None:
+    def _visit(self, location: ScreenLocation, *, is_jump: bool = True) -> None:
         """Show a screen. The stack holds the fleet screen and at most one other, so that one is replaced.
 
         The location's cluster and token are remembered as the ones to which the tabs lead.
@@ -350,6 +387,9 @@ class HsmctlApp(SessionApp):
         if source.shows_repairs and source.cluster and location.noun != SYNC.name:  # Sync has its details
             source.session.close_finished_repair(source.cluster)
         self._previous_location = source.location
+        if is_jump:  # a jump to a screen that was passed on the way ends the later ones
+            origins = (*self._jump_origins, source.location)
+            self._jump_origins = list(takewhile(lambda origin: origin.noun != location.noun, origins))
         if not target.is_mounted:
             target.table.select_when_listed(location.item)
         while self.screen is not source:  # close its windows
@@ -384,7 +424,7 @@ class HsmctlApp(SessionApp):
             return self._cached_screen(key, noun, lambda: screen_type(token.session, token))
         needs_cluster = issubclass(screen_type, ClusterOrTokenScreen)
         if needs_cluster and cluster is None:
-            self.notify(f"Select a cluster first, or type :{noun} NAME", severity="warning", markup=False)
+            self.notify(f"Select a cluster first, or type :{screen_name(noun)} NAME", severity="warning", markup=False)
             return None
         arguments: list[object] = [session]
         if issubclass(screen_type, OverallScreen):
@@ -434,6 +474,7 @@ class HsmctlApp(SessionApp):
         else:
             self.go(TOKENS.name, None)
         self._previous_location = None
+        self.forget_jumps()
 
     @on(FormOpened)
     def _form_opened(self, event: FormOpened) -> None:

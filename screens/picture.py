@@ -35,8 +35,8 @@ _PAUSE = re.compile(r"wait:[0-9]+(?:\.[0-9]+)?")
 async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Sequence[str]) -> str:
     """Open the screen that `line` names, press `keys`, and return the picture as SVG.
 
-    A form that has nothing to ask is skipped. Key lists for earlier releases still submit that form, so the next Enter
-    or ctrl+j is dropped if it would apply the plan.
+    A form that has nothing to ask is skipped, and Enter in its last field submits a form. Key lists for earlier
+    releases still press the button, so the next Enter or ctrl+j is dropped if it would apply the plan.
 
     Raises UsageError if there is no such screen or key.
 
@@ -61,9 +61,17 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
                 app.key_queue.skipped_form = False
                 if not (isinstance(app.screen, ConfirmWindow) and app.screen.unfilled_fields()):
                     continue
+            _lead_text_to_waiver(app, key)
             await pilot.press(key)
             await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")
+
+
+def _lead_text_to_waiver(app: HsmctlApp, key: str) -> None:
+    """Let a key list type a waiver's reason at once, as in releases whose plans began with the cursor there."""
+    window = app.screen
+    if len(key) == 1 and isinstance(window, ConfirmWindow) and window.focused is None and window.plan.unmet:
+        window.set_focus(next(iter(window.unfilled_fields()), None))
 
 
 def _is_key(key: str) -> bool:

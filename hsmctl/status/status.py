@@ -47,6 +47,7 @@ from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import (
     UnfinishedWork,
+    open_change_text,
     reported_operation_ids,
     take_unreported,
     unread_work,
@@ -382,7 +383,7 @@ def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
 
 def _interrupted_titles(journal: Outcome[_Journal]) -> dict[str, str]:
     interrupted = value_or(journal, _Journal((), {})).interrupted
-    return {operation.operation_id: operation.plan.title for operation in interrupted}
+    return {operation.operation_id: open_change_text(operation) for operation in interrupted}
 
 
 def _failed_checks(journal: Outcome[_Journal]) -> frozenset[str]:

@@ -39,7 +39,7 @@ def create_user(situation: FormSituation) -> Layout:
 
     def layout(values: FieldValues) -> Form:
         name = first(values, "name").lower()
-        usual_password = Pick(_TYPED, "Type it", "in the plan")
+        usual_password = Pick(_TYPED, "My own", "you type it in the next window")
         if source := context.password_source(name):
             usual_password = Pick(_TYPED, "From the context", f"{source.kind}:{'/'.join(source.where)}")
         store = first(values, "store") or _TYPED

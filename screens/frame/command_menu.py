@@ -47,7 +47,7 @@ class CommandMenu:
 
     def shortcut(self, command: UiCommand) -> str:
         """Return the first key of a command, or what to type if it has none."""
-        return next(iter(self.keys_of(command)), f":{command.name}")
+        return next(iter(self.keys_of(command)), f":{command.offered_name}")
 
     def offers(self) -> list[Offer]:
         """Return the commands with their keys, and why some cannot be used now."""

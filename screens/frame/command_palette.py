@@ -30,17 +30,21 @@ class CommandProvider(Provider):
         """Yield all commands."""
         for keys, command, run in self._entries():
             yield DiscoveryHit(
-                _entry_line(keys, command, Content(command.name), self._line_width), run, text=command.name
+                _entry_line(keys, command, Content(command.offered_name), self._line_width),
+                run,
+                text=command.offered_name,
             )
 
     async def search(self, query: str) -> Hits:
         """Yield the commands whose name or description matches."""
         matcher = self.matcher(query)
         for keys, command, run in self._entries():
-            score = max(matcher.match(command.name), matcher.match(command.help) / 2)
+            score = max(
+                matcher.match(command.offered_name), matcher.match(command.name), matcher.match(command.help) / 2
+            )
             if score > 0:
-                line = _entry_line(keys, command, matcher.highlight(command.name), self._line_width)
-                yield Hit(score, line, run, text=command.name)
+                line = _entry_line(keys, command, matcher.highlight(command.offered_name), self._line_width)
+                yield Hit(score, line, run, text=command.offered_name)
 
     @property
     def _line_width(self) -> int:

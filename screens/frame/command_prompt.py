@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hsmctl.base.settings.values import did_you_mean
 from hsmctl.screens.frame.command_runner import CommandRunner
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import reachable_commands, read_line, why_refused
@@ -67,7 +68,9 @@ class CommandPrompt:
         """
         if command is None:
             if line:
-                return f"unknown command {line.split()[0]}; esc, then ? lists all commands"
+                word = line.split()[0]
+                names = (known.offered_name for known in reachable_commands(self._screen.commands, self._screen))
+                return f"unknown command {word}; {did_you_mean(word, names) or 'esc, then ? lists all commands'}"
             return ""
         if refusal := why_refused(command, self._screen):
             return refusal

@@ -19,7 +19,7 @@ from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.state.commands.command_list import CHECK, FIX, REFRESH
+from hsmctl.screens.state.commands.command_list import CHECK, FIX, FLEET, REFRESH, TABS, TOKEN_TABS
 from hsmctl.screens.state.session.session_group import context_name
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from hsmctl.screens.widgets.wait_window import WaitWindow
 
 _POLL_SECONDS = 0.1
+_TAB_NAMES = frozenset(tab.name for tab in (FLEET, *TABS, *TOKEN_TABS) if tab.noun)
 
 
 class FormOpened(Message):
@@ -107,7 +108,10 @@ class CommandRunner:
         elif suggested and command.noun and not argument and screen.spans_clusters and screen.cluster:
             screen.hsmctl_app.go(command.name, screen.cluster)
         elif any(own_command.name == command.name for own_command in screen.commands):
-            await screen.app.run_action(command.action(argument), screen)
+            app = screen.hsmctl_app
+            await app.run_action(command.action(argument), screen)
+            if command.name in _TAB_NAMES and not suggested:
+                app.forget_jumps()
         else:
             self.hand_over(screen_of(command.name), command, argument, suggested=suggested)
 

@@ -213,7 +213,7 @@ async def _ask_setting(screen: DataScreen, action: FixAction) -> None:
     settings = prompt.offered([action.copied])
     if not settings:
         _show_and_copy(screen, action, "")
-    elif await prompt.ask(settings, about=screen.runnable(action.says)):
+    elif await prompt.ask(settings, about=screen.runnable(action.says), title=action.title):
         screen.hsmctl_app.look_anew()
 
 

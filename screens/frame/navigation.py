@@ -13,7 +13,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hsmctl.screens.frame.data_screen import DataScreen, screen_of_problem
-from hsmctl.screens.state.commands.command_list import CLUSTER, FLEET, HSM, KEY, OPERATION, OVERVIEW, SYNC, TOKENS
+from hsmctl.screens.state.commands.command_list import (
+    CLUSTER,
+    FLEET,
+    HSM,
+    KEY,
+    OPERATION,
+    OVERVIEW,
+    SYNC,
+    TOKENS,
+    screen_name,
+)
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
@@ -50,7 +60,7 @@ class Navigation:
             screen.hsmctl_app.go_to_token(noun, token)
         elif cluster is None and needs_cluster and self._clusters_pending:
             self._postponed = (noun, name)
-            screen.notify(f"{noun} opens when AWS has listed the clusters", markup=False)
+            screen.notify(f"{screen_name(noun)} opens when AWS has listed the clusters", markup=False)
         elif noun == HSM.name:
             self._go_to_hsm(name or screen.hsm_id)
         elif cluster or not name:
@@ -71,9 +81,22 @@ class Navigation:
         self._postponed = None
         if self._screen.on_top:
             self.go(noun, name)
+            self._screen.hsmctl_app.forget_jumps()
 
     def go_up(self) -> None:
-        """Open the screen one level above this one."""
+        """Return to where a jump began, or else open the screen one level above this one."""
+        screen = self._screen
+        app = screen.hsmctl_app
+        origin = app.jump_origin
+        if screen.noun == HSM.name and origin == CLUSTER.name:  # its cursor follows
+            app.go(CLUSTER.name, screen.cluster, screen.hsm_id)
+        elif origin and screen.noun != FLEET.name:
+            app.return_from_jump()
+        else:
+            self._go_one_level_up()
+            app.forget_jumps()
+
+    def _go_one_level_up(self) -> None:
         screen = self._screen
         app = screen.hsmctl_app
         if screen.noun == HSM.name:

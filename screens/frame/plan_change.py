@@ -39,6 +39,7 @@ from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 
 if TYPE_CHECKING:
+    from textual.notifications import SeverityLevel
     from textual.worker import Worker
 
     from hsmctl.app.form_fields import Field
@@ -182,9 +183,9 @@ async def _wait_for_result(app: SessionApp, window: WaitWindow, change: Coroutin
     if run := await window.wait(awaited):
         window.leave()
         if lines := list(result_lines(run)):
-            app.push_screen(ResultWindow(capital(run.title), lines))
+            app.push_screen(ResultWindow(run.outcome, lines))
         else:
-            app.notify(f"Done: {clip_long_words(run.title)}", markup=False)
+            app.notify(clip_long_words(run.outcome), markup=False)
 
 
 async def _confirm_and_resume(screen: BaseScreen, window: WaitWindow, operation: Operation) -> None:
@@ -396,21 +397,23 @@ async def _show_result(
 
 
 def _notify_result(app: SessionApp, run: RunningChange) -> None:
-    """Show how an operation has ended, as an error if it failed or has left a danger behind (`risk`).
+    """Show how an operation has ended, in the colour of that outcome, or of a danger or doubt that it has left.
 
     The "x" in the text is a key that the user can press.
     """
-    result = "Done; x shows the result"
+    severity: SeverityLevel = "information"
+    text = "x shows the result"
     if run.was_stopped:
-        result = f"Stopped. {run.how_to_continue} {run.billing}".rstrip()
+        severity = "warning"
+        text = f"{run.billing} {run.how_to_continue}".lstrip()
     elif run.error is not None:
-        result = capital(error_text(run.error))
-    if run.risk:
-        result = f"{run.risk}. {result}"
-    if run.risk or (run.error and not run.was_stopped):
-        app.notify(result, title=capital(run.title), severity="error", markup=False, timeout=15)
+        severity = "error"
+        text = capital(error_text(run.error))
     elif run.results.get(PASSWORD_TEST, LOGIN_WORKS) != LOGIN_WORKS:
-        doubt = f"The password is set; {run.results[PASSWORD_TEST]}"
-        app.notify(doubt, title=capital(run.title), severity="warning", markup=False, timeout=15)
-    else:
-        app.notify(result, title=capital(run.title), markup=False)
+        severity = "warning"
+        text = f"The password is set; {run.results[PASSWORD_TEST]}"
+    if run.risk:
+        severity = "error"
+        text = f"{run.risk}. {text}"
+    timeout = None if severity == "information" else 15
+    app.notify(text, title=clip_long_words(run.outcome), severity=severity, markup=False, timeout=timeout)

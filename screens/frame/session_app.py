@@ -114,6 +114,19 @@ class SessionApp(BaseApp[None]):
     def go_to_token(self, noun: str, token: ShownToken) -> None:
         """Show the keys of a token, or the comparison of its context's tokens."""
 
+    @property
+    @abstractmethod
+    def jump_origin(self) -> str:
+        """The name of the screen from which the last jump began; empty if the current one was chosen as a tab."""
+
+    @abstractmethod
+    def return_from_jump(self) -> None:
+        """Show the screen from which the last jump began."""
+
+    @abstractmethod
+    def forget_jumps(self) -> None:
+        """Let escape lead up from the current screen, and not back."""
+
     @abstractmethod
     def show_client(self, name: str) -> None:
         """Select a client on the current screen, if that lists clients; nothing without a name."""

@@ -38,13 +38,13 @@ class SettingsPrompt:
         """Return the `config set` commands in these texts that the form can do."""
         return offered_settings(advice, is_saved=self.is_saved)
 
-    async def ask(self, commands: Sequence[Command], about: str = "") -> bool:
+    async def ask(self, commands: Sequence[Command], about: str = "", title: str = "") -> bool:
         """Open the form for these commands, below the advice `about`. Returns whether any setting was made."""
         note = "They last until you quit: this context is not in the configuration file."
         if self.is_saved:
             note = f"They are saved in {self.app.config_file}."
         form = settings_form(commands)
-        form = replace(form, help=about or form.help)
+        form = replace(form, help=about or form.help, title=title or form.title)
         window = FormWindow(form, {}, partial(self._apply_settings, commands), note=note)
         answer: asyncio.Future[object] = asyncio.get_running_loop().create_future()
         self.app.push_screen(window, answer.set_result)

@@ -50,6 +50,8 @@ def find_command(name: str, commands: Sequence[UiCommand]) -> UiCommand | None:
         if command := _find_exact_command(spelling, commands):
             return command
     candidates = [command for command in commands if name and command.name.startswith(name)]
+    if not candidates:
+        candidates = [command for command in commands if name and command.offered_name.startswith(name)]
     if len(candidates) == 1:
         return candidates[0]
     return None

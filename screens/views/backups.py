@@ -52,6 +52,7 @@ COPY = form_command("copy_backup", "copy a backup to another region", "backup", 
 DELETE = form_command("delete_backup", "delete a backup; it can be undeleted for 7 days", "backup", "delete")._replace(
     key="ctrl+d", label="delete", at_once=True
 )
+_HOW_TAKEN: Spans = ((" AWS backs up daily and when an HSM is added or removed, never on request.", TextRole.MUTED),)
 DRILL = form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill")._replace(
     key="T", label="test restore"
 )
@@ -201,7 +202,11 @@ class BackupsScreen(ClusterBaseScreen):
         return values
 
     def _verdict(self, _: Sequence[Backup], width: int) -> list[Spans]:
-        return [*self._backup_verdict_lines(width), status_line((self._copy_status(), self._drill_status()))]
+        return [
+            *self._backup_verdict_lines(width),
+            status_line((self._copy_status(), self._drill_status())),
+            _HOW_TAKEN,
+        ]
 
     def _copy_status(self) -> tuple[Mark, str]:
         """Return a mark and a phrase for the newest READY copy in another region."""

@@ -18,10 +18,11 @@ from textual.geometry import Size
 
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
 from hsmctl.app.plans import leaves_behind
-from hsmctl.base.errors import HsmctlError
+from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import age, elapsed_text, instant, pluralize
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
+from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, outcome_text
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.plan_rows import row_state
 from hsmctl.cluster.rules.takeover import takeover_warning_after
@@ -43,7 +44,7 @@ from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn, align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.facts import Fact, error_details, error_lines
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, role, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, outcome_spans, role, sign
 from hsmctl.screens.widgets.plan_text import plan_lines
 from hsmctl.screens.widgets.reason_window import ReasonWindow
 from hsmctl.screens.widgets.result_window import ResultWindow
@@ -63,6 +64,7 @@ class OperationEntry:
     """The operation as last read from the journal, if it is there."""
     elsewhere: str = ""
     """A phrase that names the other process that is running it; empty if there is none."""
+    cluster_name: str = ""
     result: BackgroundResult | None = None
     """Set for a command without a plan, whose window was closed before it answered."""
 
@@ -84,36 +86,36 @@ class OperationEntry:
         return not self.running and self.journaled is not None and self.journaled.state is OperationState.OPEN
 
     @property
-    def mark(self) -> Mark:
-        """The symbol of its state.
-
-        A running one is PENDING, a stopped one ATTENTION, and otherwise the journal's state decides. Without a
-        journal entry it is BAD after an error, ATTENTION after a nonzero exit code, and else REPORTED, which is a tick.
-        """
+    def state(self) -> ChangeState:
+        """Return its state. The journal decides, except that only a run here knows of a stop after an earlier error."""
         if self.running:
-            return Mark.PENDING
+            return ChangeState.RUNNING
+        if self.run is not None and self.run.error and (self.journaled is None or self.interrupted):
+            return self.run.change_state
         if self.journaled is not None:
-            return self.journaled.state.mark
-        if self.run is not None and self.run.was_stopped:
-            return Mark.ATTENTION
-        if self.run is not None and self.run.error:
-            return Mark.BAD
-        if self.result and self.result.code:
-            return Mark.ATTENTION
-        return Mark.REPORTED
+            return change_state(self.journaled, is_running=False)
+        if self.result and self.result.code not in (ExitCode.OK, ExitCode.NO):
+            return ChangeState.FAILED
+        return ChangeState.DONE
 
     @property
-    def state(self) -> str:
-        """Return its state in one word."""
-        if self.running:
-            return "running"
-        if self.journaled is not None:
-            return str(self.journaled.state)
-        if self.run is not None and self.run.error:
-            return "stopped" if self.run.was_stopped else "failed"
-        if self.result and self.result.code:
-            return f"exit {self.result.code}"
-        return "finished"
+    def mark(self) -> Mark:
+        """The symbol of its state. A command that is done and has found something gets no tick."""
+        if self.result and self.result.code == ExitCode.NO:
+            return Mark.ATTENTION
+        return self.state.mark
+
+    @property
+    def outcome(self) -> str:
+        """Return its state and title, as its toast and its event have them."""
+        title = self.plan.title
+        if self.run is not None:
+            title = self.run.title
+        elif self.journaled is not None:
+            title = change_title(self.journaled)
+        if self.plan.cluster_id and self.cluster_name:
+            title = title.replace(self.plan.cluster_id, self.cluster_name)
+        return outcome_text(self.state, title)
 
     @property
     def began(self) -> datetime | None:
@@ -212,12 +214,12 @@ def state_lines(entry: OperationEntry, width: int) -> Iterator[Spans]:
     elif entry.error:
         yield from note_lines(sign(Mark.BAD), entry.error, width)
     elif entry.interrupted:
-        says = "Interrupted: it is not known whether the last step was completed"
+        says = "Stopped; it is not known whether the last step was completed"
         yield from note_lines(sign(Mark.ATTENTION), says, width)
     elif reason:
         yield from note_lines(sign(entry.mark), f"{entry.state.capitalize()}: {reason}", width)
     if entry.interrupted:
-        yield ("   ", TextRole.PLAIN), *keycap("f", "Check and resume"), *keycap("^d", "Abandon")
+        yield ("   ", TextRole.PLAIN), *keycap("f", "Resume"), *keycap("^d", "Abandon")
 
 
 def step_lines(entry: OperationEntry, now: datetime, width: int, after: int = 0) -> Iterator[Spans]:
@@ -456,7 +458,7 @@ class OperationScreen(BaseScreen):
             return error_details(entry.run.error, self.runnable)
         if entry.result:
             return capital(entry.plan.title), _output_lines(entry.result)
-        state = ("State", entry.state)
+        state = ("State", str(entry.state))
         if entry.done < len(entry.plan.steps):
             state = ("State", f"{entry.state}, at {position_text(entry.plan, entry.done)}")
         wording = PlanWording(cluster_id=entry.plan.cluster_id or "", context=self.session.connection.context)
@@ -484,7 +486,7 @@ class OperationScreen(BaseScreen):
         if name and not self.operations.select(name):
             self.warn(f"there is no operation {name}")
         elif self.current is None:
-            self.warn("only an interrupted operation can be resumed")
+            self.warn("only a stopped or failed change can be resumed")
         else:
             confirm_and_resume(self, self.current)
 
@@ -492,7 +494,7 @@ class OperationScreen(BaseScreen):
         """Close the selected operation without finishing it; without a reason, show what would stay and ask."""
         operation = self.current
         if operation is None:
-            self.warn("only an interrupted operation can be abandoned")
+            self.warn("only a stopped or failed change can be abandoned")
         elif reason:
             self.abandon(operation, reason)
         else:
@@ -549,7 +551,15 @@ class OperationScreen(BaseScreen):
             for operation in account_operations
         ]
         entries += map(_command_entry, self.hsmctl_app.background_commands.results)
-        entries = [replace(entry, elsewhere=self._other_processes.get(entry.operation_id, "")) for entry in entries]
+        names = {cluster.cluster_id: cluster.name for cluster in self.session.fleet.clusters or ()}
+        entries = [
+            replace(
+                entry,
+                elsewhere=self._other_processes.get(entry.operation_id, ""),
+                cluster_name=names.get(entry.plan.cluster_id or "", ""),
+            )
+            for entry in entries
+        ]
         return sorted(
             entries, key=lambda entry: (not entry.running, not entry.interrupted, -_timestamp_or_zero(entry.began))
         )
@@ -563,15 +573,15 @@ class OperationScreen(BaseScreen):
         if self._error is not None:
             return verdict_lines(Mark.UNPROVEN, "unknown", f"The journal cannot be read: {self._error}", width)
         if interrupted:
-            return verdict_lines(
-                Mark.ATTENTION, "interrupted", f"{pluralize(len(interrupted), 'operation')} did not finish", width
-            )
+            state = max((entry.state for entry in interrupted), key=lambda state: state.rank)
+            says = f"{pluralize(len(interrupted), 'change')} can be resumed or abandoned"
+            return verdict_lines(state.mark, state, says, width)
         if running:
             says = f"{pluralize(len(running), 'operation')} in progress"
             return verdict_lines(Mark.PENDING, "running", says, width, "esc does not stop it")
         if self._read_at is None:
             return verdict_lines(Mark.PENDING, "checking", "Reading the journal", width)
-        if entries and entries[0].error and entries[0].state != OperationState.ABANDONED:
+        if entries and entries[0].error and entries[0].state is ChangeState.FAILED:
             return verdict_lines(Mark.ATTENTION, entries[0].state, "The last operation did not succeed", width)
         says = "No operation is running" if entries else "Nothing was changed yet"
         if self._page and self._page.left_out:
@@ -613,11 +623,13 @@ class OperationScreen(BaseScreen):
             TableColumn(
                 heading=("OPERATION",),
                 text=lambda line: line.plan.title,
-                draw=lambda line: (sign(line.mark), (f" {capital(line.plan.title)}", TextRole.PLAIN)),
+                draw=lambda line: (sign(line.mark), SPACE, *outcome_spans(line.outcome, line.mark)),
                 width=30,
                 grows=True,
             ),
-            TableColumn(heading=("STATE",), text=lambda line: line.state, draw=_state_cell, width=10),
+            TableColumn(
+                heading=("STATE",), text=lambda line: line.state, role=TextRole.MUTED, width=10, from_width=150
+            ),
             TableColumn(heading=("STEPS",), text=lambda line: line.progress, width=6, align_right=True),
             TableColumn(heading=("TIME",), text=duration_text, width=10, align_right=True, from_width=90),
             TableColumn(
@@ -641,14 +653,6 @@ def _leftover_lines(leftovers: Sequence[LeftBehind], width: int) -> list[Spans]:
         text_role = TextRole.ACCENT if text.startswith("    ") else TextRole.PLAIN
         lines += wrap_spans(((text, text_role),), width)
     return lines
-
-
-def _state_cell(entry: OperationEntry) -> Spans:
-    if entry.mark is Mark.REPORTED:
-        state_role = TextRole.PLAIN
-    else:
-        state_role = role(entry.mark)
-    return ((entry.state, state_role),)
 
 
 def _timestamp_or_zero(moment: datetime | None) -> float:

@@ -57,6 +57,8 @@ from hsmctl.screens.widgets.table import Table
 from hsmctl.status.rules.problem import Problem
 from hsmctl.status.rules.timeline import EventSource, Timeline
 
+_SERVICE_WORDS = {"user": "user changes", "quorum": "quorum changes", "cluster": "mTLS changes"}
+
 
 def quorum_lines(state: QuorumState) -> Iterator[Spans]:
     """Show the approvals that each service needs, and the approvers.
@@ -107,7 +109,7 @@ def token_lines(tokens: Sequence[QuorumToken] | None, read_at: datetime, now: da
         read_at: When the tokens were read; their lifetime counts from then.
     """
     if tokens is None:
-        yield (" Open              ", TextRole.MUTED), ("not listed by the cluster", TextRole.MUTED)
+        yield (" Open requests     ", TextRole.MUTED), ("unknown: this cluster does not list them", TextRole.MUTED)
     for token in tokens or ():
         if token.seconds is not None:
             lifetime = timedelta(seconds=token.seconds)
@@ -115,7 +117,7 @@ def token_lines(tokens: Sequence[QuorumToken] | None, read_at: datetime, now: da
             lifetime = TOKEN_LIFE
         words = f" {token.service} for {token.user}  {approval_dots(token.approvals or 0, token.required or 0)}  "
         yield (
-            (" Open              ", TextRole.MUTED),
+            (" Open requests     ", TextRole.MUTED),
             sign(Mark.PENDING),
             (words, TextRole.PLAIN),
             time_left_span(read_at + lifetime - now),
@@ -133,8 +135,12 @@ def approval_file_lines(path: str, bundle: ApprovalBundle, approvers: Sequence[s
 
 
 def _quorum_values_text(by_service: Mapping[str, int | None]) -> str:
-    words = {service: _quorum_value_text(value) for service, value in by_service.items()}
-    return ", ".join(f"{service} {word}" for service, word in words.items()) or "none"
+    needs = (
+        f"{value or 'not the same on all HSMs'} for {_SERVICE_WORDS.get(service, service)}"
+        for service, value in by_service.items()
+        if value != 0
+    )
+    return ", ".join(needs) or "none: one admin can make any change"
 
 
 CREATE = form_command("create_user", "create a user on all HSMs", "user", "create")._replace(key="plus", label="create")

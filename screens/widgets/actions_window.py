@@ -46,7 +46,12 @@ _COLUMNS: tuple[TableColumn[Offer], ...] = (
     TableColumn(heading=(), text=lambda offer: offer.command.title, draw=_title_cell, width=10, grows=True),
     TableColumn(heading=(), text=lambda offer: offer.command.help, draw=_description_cell, width=20, fills=True),
     TableColumn(
-        heading=(), text=lambda offer: f":{offer.command.name}", role=TextRole.MUTED, width=8, grows=True, from_width=90
+        heading=(),
+        text=lambda offer: f":{offer.command.offered_name}",
+        role=TextRole.MUTED,
+        width=8,
+        grows=True,
+        from_width=90,
     ),
 )
 

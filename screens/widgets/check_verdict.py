@@ -18,6 +18,7 @@ from hsmctl.screens.state.verdicts.signs import (
     tab_subject,
 )
 from hsmctl.screens.state.words.hints import error_text
+from hsmctl.screens.state.words.problem_count import with_more_problems
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.tiles import Tile
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
@@ -43,7 +44,10 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     if check.error:
         return Mark.UNREADABLE, "unknown", "The last check failed: " + error_text(check.error)
     if check.coverage is not None:
-        return mark, _BANNER_WORDS.get(check.coverage.verdict, check.coverage.verdict), check.coverage.headline
+        word = _BANNER_WORDS.get(check.coverage.verdict, check.coverage.verdict)
+        if findings := check.coverage.problems:
+            return mark, word, with_more_problems(findings[0].sentence, len(findings) - 1)
+        return mark, word, check.coverage.headline
     if judgement is None:
         if check.running:
             return mark, "checking", "Reading keys, users and counts"
@@ -54,10 +58,7 @@ def check_verdict(check: SyncCheck) -> tuple[Mark, str, str]:
     else:
         word = _BANNER_WORDS.get(report.verdict, report.verdict)
     if judgement.problems:
-        more = ""
-        if judgement.problems[1:]:
-            more = f" (and {pluralize(len(judgement.problems) - 1, 'more problem')})"
-        return mark, word, judgement.problems[0].says + more
+        return mark, word, with_more_problems(judgement.problems[0].says, len(judgement.problems) - 1)
     replicas_read = pluralize(len(report.readings) - len(report.unreadable), check.noun)
     if report.unread_keys:
         return mark, word, judgement.words

@@ -442,11 +442,14 @@ class ConfirmWindow(Window[Plan | None]):
         self._set_up_focus_and_watchers()
 
     def _set_up_focus_and_watchers(self, focus: str = "") -> None:
-        """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling."""
+        """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling.
+
+        While a check needs a waiver, no field gets the cursor: the safe way is to fix the check.
+        """
         self._update_verdict()
         if focus:
             self.set_focus(self.query_one(focus), scroll_visible=False)
-        else:
+        elif not self.plan.unmet:
             self.set_focus(next(iter(self.unfilled_fields()), None), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
@@ -519,7 +522,9 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _update_key_hints(self) -> None:
         keys = []
-        if self._can_apply:
+        if self._can_apply and self.plan.unmet and self.focused is None:
+            keys.append("enter waive")
+        elif self._can_apply:
             keys.append(f"enter/^j {str(self._apply.label).lower()}")
         if self._failed and self._actions and self._actions.check_again:
             keys.append(f"{self._shortcut_label('r')} check again")
@@ -589,6 +594,8 @@ class ConfirmWindow(Window[Plan | None]):
         if not self._can_apply:
             self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
+        if self.plan.unmet and self.focused is None and not key_queue_of(self).is_answer():
+            return  # the key that has sent the form must not lead into a waiver
         if missing := self.unfilled_fields():
             self._focus_unfilled_field(missing[0])
         elif not key_queue_of(self).is_answer():

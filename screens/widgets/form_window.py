@@ -279,8 +279,13 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         self._draw()
 
     @on(FieldList.Finished)
-    def _focus_run_button(self) -> None:
-        self.set_focus(self._run_button)
+    def _finish(self, event: FieldList.Finished) -> None:
+        """Run the command; but first show it, if Enter has just changed it by picking an entry."""
+        if event.has_picked:
+            self.set_focus(self._run_button)
+        else:
+            key_queue_of(self).skipped_form = True
+            self.action_send()
 
     @on(Button.Pressed, "#cancel")
     def _cancel_form(self) -> None:

@@ -28,7 +28,6 @@ class TextRole(StrEnum):
     MUTED = "role--muted"
     LINE = "role--line"
     PLOT = "role--plot"
-    KEY_PLOT = "role--key-plot"
     ACCENT = "role--accent"
     """Text that can be typed, such as a command."""
     KEY = "role--key"
@@ -167,3 +166,11 @@ def _ascii_character(character: str) -> str:
     if character.isascii():
         return character
     return "?" * cell_len(character)
+
+
+def outcome_spans(text: str, mark: Mark | None) -> Spans:
+    """Return a text such as `Done: Add 1 HSM`, with the outcome before its colon in the colour of the mark."""
+    outcome, colon, rest = text.partition(": ")
+    if mark is None or not colon:
+        return ((text, TextRole.PLAIN),)
+    return (f"{outcome}:", role(mark)), (f" {rest}", TextRole.PLAIN)

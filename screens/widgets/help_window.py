@@ -76,7 +76,7 @@ class HelpWindow(ReadingWindow):
 
     def _row(self, command: UiCommand) -> tuple[str, str, str]:
         """Return a command's keys, its `:name ARGUMENT` form, and its description."""
-        usage = f":{command.name}"
+        usage = f":{command.offered_name}"
         if command.takes:
             usage += f" {command.takes.upper()}"
         offer = self._offers[command]

@@ -57,7 +57,7 @@ class KeyQueue:
         self.reaction_seconds = 0.4
         """A key that comes sooner after something has appeared is no answer to it. With 0, no key counts as held."""
         self.skipped_form = False
-        """Whether the open plan came without its form, which had no field."""
+        """Whether a form was sent without its button: it had no field, or Enter was pressed in the last one."""
         self._drop_until = 0.0
         self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""

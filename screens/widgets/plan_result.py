@@ -22,4 +22,4 @@ def result_lines(run: RunningChange) -> Iterator[Spans]:
         return
     yield sign(Mark.BAD), (f" {capital(error_text(run.error))}", TextRole.PLAIN)
     if run.operation_id:
-        yield ((f"  Stopped at {run.position}; esc, then x shows the steps", TextRole.MUTED),)
+        yield ((f"  {run.change_state.capitalize()} at {run.position}; esc, then x shows the steps", TextRole.MUTED),)

@@ -69,7 +69,7 @@ class QuitWindow(Window[bool]):
         yield ()
         yield (("Steps already started continue in AWS or on the HSM. No further step is started.", TextRole.PLAIN),)
         if self._runs:
-            yield (("To continue an operation later, press x and then f.", TextRole.PLAIN),)
+            yield (("Later, f resumes a change in Operations (x).", TextRole.PLAIN),)
         if self._commands:
             yield (
                 (

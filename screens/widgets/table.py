@@ -480,6 +480,7 @@ class Table(TableView[Item], can_focus=True):
         self.lists_targets = False
         """Whether its items can be deleted. Then no other takes the selection, even after the table was empty."""
         self._gone_identity: Hashable = None
+        self._first_identity: Hashable = None
         self._listed_identities: frozenset[Hashable] | None = None
         self._expects_other_items = False
         self._awaited: Callable[[], Hashable] | None = None
@@ -543,6 +544,16 @@ class Table(TableView[Item], can_focus=True):
         self._place_cursor(selected, user_requested=self._expects_other_items)
         self._expects_other_items = False
         self._select_awaited()
+
+    def reveal_new_first_row(self) -> None:
+        """Scroll to a row that has just become the first, which is the worst. A cursor too far below moves to it."""
+        earlier = self._first_identity
+        self._first_identity = self._identity(self._shown[0]) if self._shown else None
+        if earlier in (None, self._first_identity) or not self._shown:
+            return
+        if self.cursor >= max(1, self.size.height - self._head_height):
+            self._select_row(0)
+        self.scroll_to(y=0, animate=False)
 
     def point_out_new_rows(self) -> None:
         """Briefly show a sign at the rows that have come since the last call. Call it only with a complete list."""

@@ -70,7 +70,6 @@ _MIXED = {
     "line": ("primary", 0.3, "ansi_bright_black"),
     "row-cursor": ("primary", 0.19, "ansi_blue"),
     "plot": ("primary", 0.5, "ansi_blue"),
-    "key-plot": ("accent", 0.4, "ansi_cyan"),
     "good-tint": ("success", 0.12, "ansi_default"),
     "warn-tint": ("warning", 0.12, "ansi_default"),
     "bad-tint": ("error", 0.14, "ansi_default"),

@@ -60,7 +60,7 @@ async def test_each_command_of_each_screen_is_one_action_by_key_by_palette_and_b
             for command in screen.menu.available_commands():
                 method = "action_go" if command.noun else f"action_{'form' if command.form else command.name}"
                 assert callable(getattr(stage.app if command.of_app else screen, method)), command.name
-                assert palette[command.name].args == (command,)
+                assert palette[command.offered_name].args == (command,)
                 assert completions(command.name, screen.menu.available_commands(), screen.arguments)[0] == command.name
                 for binding in Binding.make_bindings([command.binding()] if command.key else []):
                     older = (noun.name, binding.key) == ("sync", "a")
@@ -92,7 +92,7 @@ async def test_the_help_names_every_command_of_the_screen_and_every_sign() -> No
         await stage.press("s", "question_mark")
         screen = stage.app.screen_stack[-2]
         assert isinstance(screen, BaseScreen)
-        await stage.sees("?  unknown", *(f":{command.name}" for command in screen.menu.available_commands()))
+        await stage.sees("?  unknown", *(f":{command.offered_name}" for command in screen.menu.available_commands()))
 
 
 async def test_the_help_stands_in_two_columns_once_there_is_room() -> None:

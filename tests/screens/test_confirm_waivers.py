@@ -41,9 +41,10 @@ async def test_what_does_not_hold_is_waived_with_a_reason_that_the_journal_keeps
         await _adding(stage)
         await stage.sees_line("× An HSM is degraded")
         await stage.sees_line("Next: wait", "or waive it with a reason")
-        assert stage.app.focused is stage.app.screen.query(Input).first()
+        await stage.sees("enter waive")
+        assert stage.app.focused is None
         assert _apply(stage).disabled
-        await stage.pilot.press(*"maintenance", "space", *"4711")
+        await stage.pilot.press("enter", *"maintenance", "space", *"4711")
         await stage.sees_line("▲ An HSM is degraded")
         await stage.sees("Waived: maintenance 4711")
         await stage.pilot.press("enter")
@@ -63,11 +64,11 @@ async def test_a_resume_shows_the_check_that_fails_today_and_takes_its_reason(tm
     async with staged(world.hsmctl(folder=tmp_path), (80, 24)) as stage:
         await stage.enter("arm")
         await stage.press("x")
-        await stage.sees("Check and resume")
+        await stage.sees("f  Resume")
         await stage.pilot.press("f")
         await stage.sees_line("× An HSM is degraded")
         assert _apply(stage).disabled
-        await stage.pilot.press(*"known", "enter")
+        await stage.pilot.press("enter", *"known", "enter")
         await stage.settle()
     assert len(world.plane.held[CLUSTER].hsms) == 4
 
@@ -80,7 +81,7 @@ async def test_a_resume_takes_the_reason_for_a_check_inside_the_failed_step(tmp_
     async with staged(world.hsmctl(folder=tmp_path), (80, 24)) as stage:
         await stage.enter("arm")
         await stage.press("x")
-        await stage.sees("Check and resume")
+        await stage.sees("f  Resume")
         await stage.pilot.press("f")
         await stage.sees("Reason to allow unequal HSMs")
         await stage.pilot.press(*CLUSTER[-6:])
@@ -126,7 +127,7 @@ async def test_what_cannot_be_undone_takes_the_reason_and_the_end_of_the_id(tmp_
     async with staged(connection, (100, 40)) as stage:
         await stage.app.push_screen(ConfirmWindow(plan), answers.append)
         await stage.sees("Type aaaaaa to confirm", "the end of hsm-aaaaaaaaaaa")
-        await stage.pilot.press(*"because", "enter", *"aaaaaa")
+        await stage.pilot.press("enter", *"because", "enter", *"aaaaaa")
         await stage.sees("Waived: because")
         await stage.pilot.press("enter")
         await stage.pilot.pause()

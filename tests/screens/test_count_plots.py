@@ -1,4 +1,4 @@
-"""The cards plot the last hour on one scale, so that one key and an uneven load can be seen."""
+"""The cards plot the sessions of the last hour on one scale, which they name, so that an uneven load can be seen."""
 
 import re
 from dataclasses import replace
@@ -7,11 +7,11 @@ from datetime import timedelta
 import pytest
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, NOW, World, hsm, three_hsms
+from textual.geometry import Size
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.count_gaps import gap_series
 from hsmctl.screens.views.overview.count_plots import CountPlots
-from hsmctl.screens.widgets.glyph import TextRole
 from hsmctl.status.rules.fact_findings import judge_sessions
 from hsmctl.status.rules.facts import Facts
 
@@ -36,33 +36,16 @@ def heights(lines):
     return [sum(map(" ▁▂▃▄▅▆▇█".index, column)) for column in zip(*map(text, lines), strict=True)]
 
 
-@pytest.mark.parametrize("size", [(14, 1), (32, 2), (70, 4)])
-@pytest.mark.parametrize("growth", [0, 100, -100])
-def test_one_key_that_is_missing_since_the_last_minute_shows_on_any_scale(size, growth):
-    counts = [8000 + growth * minute for minute in range(60)]
-    plots = CountPlots({"full": minutes(counts), "short": minutes([*counts[:-1], counts[-1] - 1])}, NOW)
-    full = heights(plots.gap_lines("full", *size, TextRole.BAD))
-    short = heights(plots.gap_lines("short", *size, TextRole.BAD))
-    assert short[:-1] == full[:-1]
-    assert 0 < short[-1] < full[-1]
-
-
-def test_only_the_open_gap_is_coloured():
-    plots = CountPlots({"full": minutes([9] * 5), "short": minutes([9, 8, 9, 8, 8])}, NOW)
-    (line,) = plots.gap_lines("short", 60, 1, TextRole.BAD)
-    assert [len(part) for part, role in line if role is TextRole.BAD] == [2]
-
-
 def test_half_the_load_is_half_as_high():
     plots = CountPlots({"busy": minutes([200] * 60), "calm": minutes([100] * 60)}, NOW)
-    assert heights(plots.load_lines("busy", 3, 2)) == [14] * 3
-    assert heights(plots.load_lines("calm", 3, 2)) == [7] * 3
+    assert heights(plots.lines("busy", Size(3, 2))) == [14] * 3
+    assert heights(plots.lines("calm", Size(3, 2))) == [7] * 3
 
 
 @pytest.mark.parametrize(("late", "drawn"), [(4, "···▁▁▁"), (20, "·▁▁▁··")])
 def test_minutes_without_a_value_are_not_drawn_as_zero(late, drawn):
     plots = CountPlots({"idle": minutes([0] * 30)}, NOW + timedelta(minutes=late))
-    assert text(plots.load_lines("idle", 6, 1)[0]) == drawn
+    assert text(plots.lines("idle", Size(6, 1))[0]) == drawn
 
 
 @pytest.mark.parametrize(
@@ -88,13 +71,8 @@ async def test_every_hsm_has_a_plot_where_there_is_room(count, size, plots):
     world.plane.held = {CLUSTER: replace(three_hsms(), hsms=hsms)}
     world.tokens.held = {member.hsm_id: list(world.keys) for member in hsms}
     world.estate.keys = dict.fromkeys(world.tokens.held, (5,) * 30)
+    world.estate.others["HsmSessionCount"] = 2.0
     async with staged(world.hsmctl(), size, start_on="overview", every=NEVER) as stage:
         await stage.sees("HEALTHY", "Recent events")
-        await stage.until(lambda: len(re.findall("·[▁-█]{3}", stage.text)) == plots, f"{plots} plots")
-
-
-@pytest.mark.parametrize(("late", "coloured"), [(1, [10]), (6, [])])
-def test_a_gap_stays_open_while_the_value_of_the_fuller_hsm_is_only_late(late, coloured):
-    plots = CountPlots({"full": minutes([9] * (10 - late) + [None] * late), "short": minutes([8] * 10)}, NOW)
-    (line,) = plots.gap_lines("short", 60, 1, TextRole.BAD)
-    assert [len(part) for part, role in line if role is TextRole.BAD] == coloured
+        await stage.until(lambda: len(re.findall("·[▁-█]", stage.text)) == plots, f"{plots} plots")
+        assert ("sessions, last hour: 0 to 2" in stage.text) == bool(plots)

@@ -74,7 +74,7 @@ async def test_drift_is_named_with_its_repair_and_reaches_the_fleet() -> None:
     del made.consoles.cluster.users[HSMS[0]]["app_user"]
     async with opened(made, PROD, (120, 40)) as stage:
         await stage.press("c", "s")
-        await stage.sees_line("NOT IN SYNC", "User app_user is missing on at least one HSM (and 1 more problem)")
+        await stage.sees_line("NOT IN SYNC", "User app_user is missing on at least one HSM, and 1 more problem")
         await stage.sees_line("● Repair the user", " f ")
         await stage.press("Y")
         assert stage.app.clipboard.startswith("hsmctl user repair app_user")

@@ -91,16 +91,16 @@ def every_event():
         yield recorded, "Did not verify" if "UNVERIFIED" in recorded.says else None
     plan = World().hsmctl().plan("cluster", f"replace {HSMS[0]} of {LONG}, which has failed", three_hsms(), ())
     for state, error, outcome in (
-        (OperationState.FINISHED, "", "Finished"),
-        (OperationState.REFUSED, LONG, "Refused"),
+        (OperationState.FINISHED, "", "Done"),
+        (OperationState.REFUSED, LONG, "Failed"),
         (OperationState.ABANDONED, "", "Abandoned"),
         (OperationState.OPEN, LONG, "Failed"),
-        (OperationState.OPEN, "", "Not finished"),
+        (OperationState.OPEN, "", "Stopped"),
     ):
         step = StepRecord(number=1, step=Step(action="create-hsm", says="create an HSM"), error=error)
         operation = replace(new_operation("op-1", plan), state=state, steps=(step,))
         yield join_into_actions([replace(recorded, reference="op-1")], [operation], NOW)[0], outcome
-    yield from zip(happenings(checked(0, 0, 1, 3)), ("Passed", "Failed", "Incomplete"), strict=True)
+    yield from zip(happenings(checked(0, 0, 1, 3)), ("Passed", "Found a problem", "Incomplete"), strict=True)
     yield from zip(link_events(LinkState.UP, LinkState.DOWN, LinkState.UP), ("Went down", "Came back"), strict=True)
 
 
@@ -143,18 +143,18 @@ def test_an_operation_has_the_time_of_its_outcome(state, error, at):
 
 def test_a_repair_that_became_needless_has_replaced_nothing():
     action = operation_event(OperationState.FINISHED, found={ENDED_EARLY: "every HSM has the key now"})
-    assert event_title(action) == "Ended early: Replace an HSM: every HSM has the key now"
+    assert event_title(action) == "Done: Every HSM has the key now"
 
 
 @pytest.mark.parametrize(
     ("exit_codes", "titles"),
     [
         ((0, 0, 0), ["Nothing changed in the last 24 hours"]),
-        ((0, 1, 0, 0), ["02:09 ✓ Passed: sync check", "02:08 × Failed: sync check"]),
+        ((0, 1, 0, 0), ["02:09 ✓ Passed: sync check", "02:08 × Found a problem: sync check"]),
     ],
 )
 def test_the_overview_has_a_pass_only_after_a_failure_and_no_source(exit_codes, titles):
-    lines = event_lines(read_recent_actions(checked(*exit_codes).hsmctl(), CLUSTER), (), Size(80, 9))
+    lines = event_lines(read_recent_actions(checked(*exit_codes).hsmctl(), three_hsms()), (), Size(80, 9))
     assert [text(line).strip() for line in lines] == titles
 
 
@@ -178,7 +178,7 @@ def test_both_halves_of_a_deleted_pair_are_one_event(seconds, count):
     assert [event_title(shown) for shown in happenings(world)] == ["Deleted key tls"] * count
 
 
-@pytest.mark.parametrize(("callers", "name"), [(["lab"], "lab?"), (["ann", "bob"], "root")])
+@pytest.mark.parametrize(("callers", "name"), [(["lab"], "probably lab"), (["ann", "bob"], "root")])
 def test_an_operator_has_one_name_unless_the_account_is_shared(callers, name):
     world = World()
     world.journal.append("hold-set", RECORD | {"reason": "audit"})

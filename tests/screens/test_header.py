@@ -132,8 +132,8 @@ async def test_the_header_says_which_cluster_is_on_hold():
 @pytest.mark.parametrize(("cluster_id", "name"), [(CLUSTER, "lab"), (OTHER, OTHER)])
 async def test_an_interrupted_change_is_titled_in_words(cluster_id, name, tmp_path):
     async with staged(with_operation(World(), cluster_id).hsmctl(folder=tmp_path), every=NEVER) as stage:
-        await stage.sees(f"interrupted: add 1 HSM to {name}")
-        assert BEGUN not in stage.line("interrupted")
+        await stage.sees(f"Failed: Add 1 HSM to {name}")
+        assert BEGUN not in stage.line("Failed:")
 
 
 async def test_a_narrow_footer_offers_to_export_a_key():

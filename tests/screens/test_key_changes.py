@@ -30,11 +30,11 @@ async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_d
         await stage.press("K", "space", "space")
         await stage.pilot.press("ctrl+d")
         await stage.sees("Delete 2 keys", "a-one", "b-two", "Reason to")
-        await stage.sees("or first: disable the keys", "^f  Disable key")
-        await stage.pilot.press("ctrl+f")
+        await stage.sees("or first: disable the keys", " f  Disable key")
+        await stage.pilot.press("f")
         await stage.sees("Disable 2 keys")
-        await stage.pilot.press("escape", "x", "enter", *CLUSTER[-6:], "enter")
-        await stage.sees("Done: delete 2 keys")
+        await stage.pilot.press("escape", "enter", "x", "enter", *CLUSTER[-6:], "enter")
+        await stage.sees("Done: Delete 2 keys")
         assert [str(key.identity) for key in world.tokens.held[HSMS[0]]] == ["c-three"]
         assert not isinstance(stage.app.screen, ResultWindow)
         await stage.shows("key")
@@ -60,7 +60,7 @@ async def test_after_a_rotation_the_old_key_is_still_selected(tmp_path):
         await stage.enter("rotate --label data-2")
         await stage.sees("What happens")
         await stage.pilot.press("ctrl+j")
-        await stage.sees("Done: rotate")
+        await stage.sees("Done: Rotate")
         assert not isinstance(stage.app.screen, ResultWindow)
         await stage.until(lambda: len(stage.app.current_screen.table.rows.items) == 2, "the new key")
         assert stage.app.current_screen.selected_id == "data-1"
@@ -81,7 +81,7 @@ async def test_escape_leaves_a_change_running(tmp_path, monkeypatch):
         await stage.pilot.press("escape")
         await stage.misses("Applying the plan")
         go.set()
-        await stage.sees("Done; x shows the result")
+        await stage.sees("Done: ", "x shows the result")
         assert not isinstance(stage.app.screen, ResultWindow)
         assert not world.tokens.held[HSMS[0]]
 
@@ -90,9 +90,9 @@ def test_a_change_that_failed_says_why_and_how_far_it_got():
     steps = (Step(action="a", says="delete a"), Step(action="a", says="delete b"))
     plan = Plan(title="delete 2 keys", region="", account="", made_at=NOW, cluster_id=None, steps=steps)
     run = RunningChange(plan=plan, began=NOW, operation_id="1", done=1, error=Conflict("refused", "it is in use", ""))
-    why, progress = (line[-1][0].strip() for line in result_lines(run))
+    why, progress = (line[-1][0].strip() for line in result_lines(replace(run, ended=NOW)))
     assert why == "Refused: it is in use"
-    assert progress.startswith("Stopped at step 2 of 2")
+    assert progress.startswith("Failed at step 2 of 2")
 
 
 async def test_the_export_of_a_secret_key_leads_to_wrap_if_it_is_extractable(tmp_path):

@@ -57,7 +57,7 @@ async def test_an_hsm_is_added_through_the_plan_that_was_shown(tmp_path: Path) -
         await stage.settle()
         assert len(world.plane.held[CLUSTER].hsms) == 4
         await stage.press("x")
-        await stage.sees_line("Add 1 HSM to", "finished", "2/2")
+        await stage.sees_line("Done: Add 1 HSM to", "2/2")
         await stage.sees("Write the addresses of all HSMs to app1, app2", "─ Add 1 HSM to", "d Show, copy, save")
         await stage.press("d")
         await stage.sees("IAM          cloudhsm:CreateHsm")
@@ -122,22 +122,22 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
 
 async def test_an_operation_on_no_listed_cluster_is_a_problem_and_abandoning_it_says_what_stays(tmp_path: Path) -> None:
     async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
-        await stage.sees("interrupted: add 1 HSM to")
+        await stage.sees("Failed: Add 1 HSM to")
         await stage.enter("arm")
         stage.app.screen.navigation.open_problem(stage.app.sessions.problems[-1])
-        await stage.sees_line("Add 1 HSM to", "open")
+        await stage.sees_line("Failed: Add 1 HSM to")
         await stage.enter("abandon not needed")
         await stage.sees("Left behind:")
         await stage.press("escape", "escape")
-        await stage.misses("interrupted: add 1 HSM to")
+        await stage.misses("Failed: Add 1 HSM to")
 
 
 async def test_a_reload_does_not_cancel_the_abandoning_of_an_operation(tmp_path: Path) -> None:
     async with staged(with_operation(World()).hsmctl(folder=tmp_path), (80, 24)) as stage:
-        await stage.sees("interrupted: add 1 HSM to")
+        await stage.sees("Failed: Add 1 HSM to")
         await stage.enter("arm")
         stage.app.screen.navigation.open_problem(stage.app.sessions.problems[-1])
-        await stage.sees_line("Add 1 HSM to", "open")
+        await stage.sees_line("Failed: Add 1 HSM to")
         screen = stage.app.screen
         screen.abandon(screen.current, "not needed")
         screen.read()
@@ -215,10 +215,10 @@ async def test_it_goes_on_wherever_one_looks_and_the_strip_says_so(tmp_path: Pat
         await stage.sees_line("● Add 1 HSM to", "step 1 of 2")
         await stage.enter("stop")
         await stage.pilot.press("escape", "x")
-        await stage.sees_line("● Add 1 HSM", "running")
+        await stage.sees_line("● Running: Add 1 HSM")
         go.set()
         await stage.settle()
-        await stage.sees_line("Add 1 HSM", "finished")
+        await stage.sees_line("Done: Add 1 HSM")
         assert len(world.plane.held[CLUSTER].hsms) == 4
         assert not stage.app.screen.query("OperationStrip")
 
@@ -273,7 +273,7 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.sees_line("Step done", "1 create an HSM in eu-central-1b")
         await stage.misses("{")
         await stage.press("enter")
-        await stage.sees_line("Add 1 HSM to", "finished")
+        await stage.sees_line("Done: Add 1 HSM to")
 
 
 def test_the_current_step_shows_its_time_against_the_usual_one() -> None:

@@ -262,13 +262,13 @@ async def test_a_count_of_keys_that_differs_from_a_listing_says_why(listed_by, c
     world.estate.keys = dict.fromkeys(HSMS, (counted,) * 20)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.sees_line("Keys", f"{counted} of 16,666")
-        await stage.misses("Keys of all users, delayed")
+        await stage.misses("Keys as last counted by AWS")
         await stage.press(listed_by)
         await stage.settle()
         await stage.press("1")
         await stage.settle()
         await stage.sees_line("Keys", f"{counted} of 16,666")
-        assert ("Keys of all users, delayed" in stage.text) == (counted != 1)
+        assert ("Keys as last counted by AWS" in stage.text) == (counted != 1)
 
 
 @pytest.mark.parametrize("count", [3, 32])

@@ -69,11 +69,11 @@ def test_a_long_explanation_ends_with_a_whole_clause():
 async def test_an_operation_that_was_resumed_is_no_longer_called_interrupted(tmp_path):
     connection = with_operation(World()).hsmctl(folder=tmp_path)
     async with staged(connection) as stage:
-        await stage.sees("interrupted")
+        await stage.sees("Failed:")
         session = stage.app.session
         run = replace(change_from_journal(connection.operations.current()[0], NOW), step_began=NOW)
         session._set_fleet(session.fleet._replace(runs=(run,)))
-        await stage.misses("interrupted")
+        await stage.misses("Failed:")
 
 
 async def assert_running_in_every_view(stage):
@@ -84,7 +84,7 @@ async def assert_running_in_every_view(stage):
         stage.app.go(noun, stage.app.session.fleet.cluster(CLUSTER))
         await stage.shows(noun)
         await stage.sees("● Add 1 HSM", "step 1 of")
-        assert "interrupted" not in stage.text.lower(), stage.text
+        assert "failed:" not in stage.text.lower(), stage.text
     await stage.sees("● RUNNING")
 
 
@@ -115,8 +115,8 @@ async def test_an_operation_that_another_process_resumes_is_not_called_interrupt
     locks = SimpleNamespace(holder=lambda *_: None, holder_elsewhere=lambda _: "")
     connection.locks = locks
     async with staged(connection, (120, 40), every=NEVER) as stage:
-        await stage.sees("interrupted")
+        await stage.sees("Failed:")
         locks.holder = lambda *_: os.getpid() + 1
         stage.app.refresh_automatically()
-        await stage.misses("interrupted")
+        await stage.misses("Failed:")
         await assert_running_in_every_view(stage)

@@ -49,7 +49,7 @@ async def read(world, *, checks=True):
         ("user-password", "A login was refused", []),
         ("key-attribute", "Key db-kek differs between HSMs", []),
         ("hsm-degraded", f"{HSMS[1]}: degraded", [HSMS[1]]),
-        ("node-frozen", f"{HSMS[1]}: unhealthy (and 1 more)", [HSMS[1]]),
+        ("node-frozen", f"{HSMS[1]}: unhealthy, and 1 more problem", [HSMS[1]]),
     ],
 )
 async def test_the_banner_names_the_fault_and_an_hsm_is_red_only_for_its_own(fault, name, red):

@@ -126,10 +126,10 @@ async def test_an_event_of_ours_leads_to_its_operation(tmp_path: Path) -> None:
         await stage.pilot.press("ctrl+j")
         await stage.settle()
         await stage.press("t")
-        await stage.sees_line("hsmctl", "Finished: Add 1 HSM")
-        await stage.press("slash", *"finished", "enter", "enter")
+        await stage.sees_line("hsmctl", "Done: Add 1 HSM")
+        await stage.press("slash", *"done", "enter", "enter")
         await stage.shows("operation")
-        await stage.sees_line("Add 1 HSM", "finished")
+        await stage.sees_line("Done: Add 1 HSM")
 
 
 async def test_a_period_can_reach_to_the_ends_of_the_calendar(tmp_path: Path) -> None:
@@ -206,7 +206,7 @@ def test_an_operation_takes_in_only_the_calls_of_its_own_caller() -> None:
     own_call = replace(call, who=operation.caller)
     later_call = replace(own_call, at=call.at + timedelta(minutes=1))
     joined = join_into_actions([record, own_call, call, later_call], [operation], NOW)
-    assert [event_title(each) for each in joined] == ["Deleted HSM", "Finished: Delete an HSM", "Deleted HSM"]
+    assert [event_title(each) for each in joined] == ["Deleted HSM", "Done: Delete an HSM", "Deleted HSM"]
     assert (joined[1].weight, joined[1].parts) == (Importance.CHANGE, (record, own_call))
     (unfinished,) = join_into_actions([record, own_call], [replace(operation, state=OperationState.OPEN)], NOW)
     assert event_mark(unfinished) is Mark.ATTENTION
@@ -235,7 +235,7 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
     world = World()
     opcodes = ["CN_GENERATE_KEY", "CN_TOMBSTONE_OBJECT"] * 3
     world.audit.logs = {HSMS[0]: [replace(logged(n, opcode), handles=(n + 1,)) for n, opcode in enumerate(opcodes)]}
-    lines = event_lines(read_recent_actions(world.hsmctl(), CLUSTER), (), Size(80, 9))
+    lines = event_lines(read_recent_actions(world.hsmctl(), world.plane.held[CLUSTER]), (), Size(80, 9))
     assert ["".join(text for text, _ in line)[9:].strip() for line in lines] == [
         "Deleted key (3 times in 24 h)",
         "Generated key (3 times in 24 h)",
@@ -245,6 +245,6 @@ def test_the_overview_tells_the_keys_that_applications_make_all_day_once() -> No
 def test_yesterdays_event_has_its_date():
     world = World()
     world.audit.logs = {HSMS[0]: [logged(0, "CN_GENERATE_KEY")]}
-    events = read_recent_actions(world.hsmctl(), CLUSTER)
+    events = read_recent_actions(world.hsmctl(), world.plane.held[CLUSTER])
     [line] = event_lines(events._replace(read_at=events.read_at + timedelta(days=1)), (), Size(80, 9))
     assert line[0][0] == f" {events.groups[0].members[0].at:%m-%d %H:%M} "

@@ -37,7 +37,7 @@ def test_from_an_empty_region_to_a_signature(terminal):
     _review(terminal, "Type orders to confirm")
     terminal.press("orders", "Enter", "a-long-passphrase", "Enter", "a-long-passphrase", "Enter")
     _arrives_at(terminal, "orders", hsms=2)
-    assert "×" not in terminal.sees("✓ HEALTHY", "Finished: Bring up orders")
+    assert "×" not in terminal.sees("✓ HEALTHY", "Done: Bring up orders")
 
     terminal.press("3")
     terminal.sees("No keys")

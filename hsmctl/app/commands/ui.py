@@ -116,7 +116,9 @@ def noun(
     configured_ui = read_ui(config_path(session.environ))
     ui = replace(configured_ui, theme=theme or configured_ui.theme)
     if (line is None) != (file is None):
-        raise UsageError("ui", "--screenshot and --out must be given together", "--screenshot fleet --out fleet.svg")
+        raise UsageError(
+            "ui", "--screenshot and --out must be given together", "--screenshot clusters --out clusters.svg"
+        )
     if words and line is not None:
         raise UsageError("ui", "the screen is named twice", f"--screenshot '{' '.join(words)}'")
     if name and line is not None:

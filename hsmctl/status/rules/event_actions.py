@@ -14,13 +14,13 @@ change.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from itertools import chain
 
-from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.outcome import ChangeState, change_state, change_title, outcome_text
 from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -54,20 +54,22 @@ KEY_GENERATED = "key-generated"
 
 
 def join_into_actions(
-    events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime
+    events: Sequence[TimelineEvent], operations: Iterable[Operation], since: datetime, running_ids: Collection[str] = ()
 ) -> list[TimelineEvent]:
     """Return one event for each action, oldest first.
 
     Args:
         events: The events of a period, oldest first.
         operations: hsmctl's operations; the events that one of them caused are joined.
+        running_ids: The operations that a process is running now.
     """
     events = [_without_harmless_failure(event) for event in events]
     routine = {*_routine_deletions(events, since), *_single_failed_logins(events)}
     reweighted_events = [replace(event, weight=Importance.CHANGE) if event in routine else event for event in events]
     joined = _with_deleted_keys(_with_labelled_keys(_with_follow_ups(reweighted_events)))
     for operation in operations:
-        joined = _with_operation(joined, operation)
+        state = change_state(operation, is_running=operation.operation_id in running_ids)
+        joined = _with_operation(joined, operation, state)
     return sorted(joined, key=lambda event: event.at)
 
 
@@ -187,7 +189,7 @@ def _with_deleted_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
     return others
 
 
-def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[TimelineEvent]:
+def _with_operation(events: list[TimelineEvent], operation: Operation, state: ChangeState) -> list[TimelineEvent]:
     """Replace the records of an operation, and the events that it caused, by one action at the time of its outcome."""
     records = [
         event for event in events if event.source is EventSource.JOURNAL and event.reference == operation.operation_id
@@ -199,7 +201,8 @@ def _with_operation(events: list[TimelineEvent], operation: Operation) -> list[T
     for event in events:
         is_part = event.reference == operation.operation_id or _is_effect(event, operation, records)
         (parts if is_part else others).append(event)
-    action = with_parts(replace(records[0], title=_operation_title(operation), failed=operation.error), parts)
+    title = outcome_text(state, change_title(operation))
+    action = with_parts(replace(records[0], title=title, failed=operation.error, change=state), parts)
     if operation.state is not OperationState.OPEN or operation.error:
         action = replace(action, at=operation.updated_at or action.at)
     if operation.state is OperationState.FINISHED:
@@ -233,14 +236,3 @@ def _changed_user(step: Step) -> str | None:
         return "admin"
     inputs = StepUser.of(step.inputs)
     return inputs.user or inputs.name or None
-
-
-def _operation_title(operation: Operation) -> str:
-    title = operation.plan.title[:1].upper() + operation.plan.title[1:]
-    if why := operation.found.get(ENDED_EARLY):
-        return f"ended early: {title}: {why}"
-    if operation.state is not OperationState.OPEN:
-        return f"{operation.state}: {title}"
-    if operation.error:
-        return f"failed: {title}: {operation.error}"
-    return f"not finished: {title}"

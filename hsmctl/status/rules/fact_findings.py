@@ -16,6 +16,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clip_long_words, duration
+from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.rules.backup import Freshness, check_backup_age, new_backup_fix
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
@@ -297,18 +298,16 @@ def interrupted_operation_problems(facts: Facts) -> Iterator[Problem]:
     cluster_id = facts.cluster.cluster_id
     for operation_id in value_or(facts.open_operations, ()):
         says = f"operation {operation_id} was interrupted and is still open"
-        state = "interrupted"
         if operation_id in facts.failed_checks:
-            state = "last check failed"
             says = f"operation {operation_id} made its changes, but its last check failed and must be repeated"
-        title = facts.operation_titles.get(operation_id, operation_id)
+        title = facts.operation_titles.get(operation_id, outcome_text(ChangeState.STOPPED, operation_id))
         yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.WARNING,
             cause=Cause.INTERRUPTED,
             brief="unfinished",
             says=says,
-            summary=f"{state}: {clip_long_words(title.replace(cluster_id, facts.cluster.name or cluster_id))}",
+            summary=clip_long_words(title.replace(cluster_id, facts.cluster.name or cluster_id)),
             about=operation_id,
             remedy=Remedy(fix=Fix(command=Command("operation resume", operation_id, cluster=None))),
         )

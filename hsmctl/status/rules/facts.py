@@ -148,7 +148,7 @@ class Facts:
     open_operations: Outcome[Sequence[str]] | None = None
     """The ids of the cluster's interrupted operations."""
     operation_titles: Mapping[str, str] = field(default_factory=dict)
-    """The titles of interrupted operations, by id."""
+    """The titles of interrupted operations, each after its outcome, by id."""
     failed_checks: frozenset[str] = frozenset()
     """The ids of the open operations of which only a failed check is left. They block no change."""
     planned: PlannedChange | None = None

@@ -22,6 +22,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.operation import Operation, operations
+from hsmctl.change.rules.outcome import ChangeState
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import (
     ALARMING,
@@ -120,6 +121,8 @@ class TimelineEvent:
     """Whether `who` is a guess, because the user logged in with another session than the one of the command."""
     by_cloudhsm: bool = False
     """Whether CloudHSM made this call to another service."""
+    change: ChangeState | None = None
+    """If it stands for a whole operation of hsmctl: how far that has come."""
     parts: tuple[TimelineEvent, ...] = ()
     """If it stands for a whole action: all events of that action."""
 

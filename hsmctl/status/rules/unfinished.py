@@ -10,7 +10,7 @@ a token is found again for every region. `work_beside_clusters` and `take_unrepo
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from decimal import Decimal
 from enum import StrEnum
@@ -22,6 +22,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clip_long_words, pluralize
 from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.outcome import change_state, outcome_text
 from hsmctl.status.rules.drill_leftovers import LONGEST_DRILL, drill_of
 from hsmctl.status.rules.problem import (
     Cause,
@@ -73,12 +74,25 @@ def interrupted_work(operation: Operation) -> UnfinishedWork:
         cause=Cause.INTERRUPTED,
         brief=brief,
         says=f"{brief}: {clip_long_words(operation.plan.title)} (operation {operation.operation_id})",
-        summary=f"{brief}: {clip_long_words(operation.plan.title)}",
+        summary=clip_long_words(open_change_text(operation)),
         about=operation.operation_id,
         as_of=operation.updated_at,
         remedy=Remedy(fix=Fix(command=Command("operation resume", operation.operation_id, cluster=None))),
     )
     return UnfinishedWork(problem=problem, target=operation.target, drill=drill_of(operation))
+
+
+def open_change_text(operation: Operation) -> str:
+    """Return the outcome and title of an open operation that no process is running."""
+    return outcome_text(change_state(operation, is_running=False), operation.plan.title)
+
+
+def in_change_words(problem: Problem) -> Problem:
+    """Return a problem as the screens word it. That of an open operation has other words for scripts."""
+    if problem.cause is not Cause.INTERRUPTED:
+        return problem
+    outcome, _, _ = problem.summary.partition(":")
+    return replace(problem, brief=outcome.lower(), says=f"{problem.summary} (operation {problem.about})")
 
 
 def leftover_work(cluster_id: str, drill: str, cluster: Cluster | None, since: datetime | None) -> UnfinishedWork:

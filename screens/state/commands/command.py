@@ -155,6 +155,12 @@ class UiCommand(NamedTuple):
         """The command's text in the line of keys or on its tab."""
         return label_text(self.label or self.name.replace("_", " "))
 
+    @property
+    def offered_name(self) -> str:
+        """The name that help and completion offer. A screen is offered by the name on its tab."""
+        tab_name = self.label.lower()
+        return tab_name if self.noun and tab_name in self.aliases else self.name
+
     def can_run_on(self, screen: CommandTarget) -> bool:
         """Return whether the command can be used on this screen now."""
         return self.available(screen) and not (self.changes and screen.session.connection.context.read_only)
@@ -235,15 +241,15 @@ def completions(
     """Complete a `:` line, best match first. `arguments` returns the values for a kind of argument."""
     name, space, rest = line.lstrip().partition(" ")
     if not space:
-        matching_commands = [command for command in commands if command.name.startswith(name)]
-        names = (
-            command.name
-            for command in sorted(matching_commands, key=lambda command: (command.name != name, not command.noun))
-        )
-        return (
-            *names,
-            *(alias for command in commands for alias in command.aliases if name and alias.startswith(name)),
-        )
+        matching_commands = [command for command in commands if command.offered_name.startswith(name)]
+        matching_commands.sort(key=lambda command: not command.noun)
+        other_commands = (command for command in commands if command not in matching_commands)
+        other_names = (other for command in other_commands for other in (command.name, *command.aliases))
+        names = [command.offered_name for command in matching_commands]
+        names += [other for other in other_names if other.startswith(name)]
+        if any(command.name == name for command in commands):
+            names.insert(0, name)
+        return tuple(dict.fromkeys(sorted(names, key=lambda other: other != name)))
     argument_kind = next(
         (command.takes for command in commands if name in (command.name, *command.aliases)), ArgumentKind.NOTHING
     )

@@ -22,7 +22,9 @@ from hsmctl.screens.state.commands.command import (
 
 
 def _screen(name: str, label: str, key: str, shows: str, *aliases: str) -> UiCommand:
-    """Declare the command that opens a screen; `shows` is its help text."""
+    """Declare the command that opens a screen; `shows` is its help text. Its label names it too."""
+    if label.lower() != name:
+        aliases = (label.lower(), *aliases)
     return UiCommand(name=name, label=label, key=key, help=shows, aliases=aliases, noun=True)
 
 
@@ -34,22 +36,22 @@ def _cluster_or_token_screen(name: str, label: str, key: str, shows: str) -> UiC
     return _screen(name, label, key, shows)._replace(takes=ArgumentKind.CLUSTER_OR_TOKEN)
 
 
-FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first", "clusters")
+FLEET = _screen("fleet", "Clusters", "0", "show all clusters, the worst first")
 OVERVIEW = _cluster_screen("overview", "Overview", "1,v", "show whether all is well with a cluster")
-CLUSTER = _cluster_screen("cluster", "HSMs", "2", "list a cluster's HSMs", "hsms")
+CLUSTER = _cluster_screen("cluster", "HSMs", "2", "list a cluster's HSMs")
 KEY = _cluster_or_token_screen("key", "Keys", "3,K", "browse the keys of a cluster or token")
 SYNC = _cluster_or_token_screen("sync", "Sync", "4,s", "show whether every HSM has every key and user")
-NET = _cluster_screen("net", "Network", "5,n", "show which client can reach which HSM", "network")
+NET = _cluster_screen("net", "Network", "5,n", "show which client can reach which HSM")
 USER = _cluster_screen("user", "Users", "6,u", "list a cluster's users and quorum settings")
 BACKUPS = _cluster_screen("backups", "Backups", "7", "list a cluster's backups", "backup")
-TIMELINE = _cluster_screen("timeline", "Events", "8,t", "show what happened to a cluster and who did it", "events")
+TIMELINE = _cluster_screen("timeline", "Events", "8,t", "show what happened to a cluster and who did it")
 MORE = UiCommand(name="more", help="list the other screens", key="9")
 TABS = (OVERVIEW, CLUSTER, KEY, SYNC, NET, USER, BACKUPS, TIMELINE, MORE)
-TOKENS = _screen("token", "Tokens", "number_sign", "list the PKCS#11 tokens, and open their keys", "tokens")
+TOKENS = _screen("token", "Tokens", "number_sign", "list the PKCS#11 tokens, and open their keys")
 TOKEN_TABS = (TOKENS, KEY, SYNC, MORE)
 """The tabs of a token that belongs to no cluster."""
 
-ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes", "problems")
+ATTENTION = _screen("attention", "Problems", "exclamation_mark", "list all problems and their fixes")
 CLIENTS = _screen("clients", "Clients", "at", "check, add and configure the client hosts")._replace(available=uses_aws)
 HSM = _screen("hsm", "HSM", "H", "show one HSM: plots, audit log and network")._replace(
     takes=ArgumentKind.HSM, available=uses_aws
@@ -68,7 +70,7 @@ TEAM = _screen("team", "Team", "", "show the shared state and who holds which lo
 METRICS = _screen("metrics", "Metrics", "", "show the alerts for Prometheus and save its files")._replace(
     available=uses_aws
 )
-LOG = _screen("log", "Journal", "l", "show the journal of changes", "journal")
+LOG = _screen("log", "Journal", "l", "show the journal of changes")
 LAB = _screen("lab", "Lab", "L", "show the lab; inject faults, play scenarios")._replace(available=in_lab)
 OTHER_SCREENS = (
     FLEET,
@@ -90,8 +92,14 @@ OTHER_SCREENS = (
 NOUNS = (*TABS[:-1], *OTHER_SCREENS)
 """Commands that open a screen."""
 
+
+def screen_name(noun: str) -> str:
+    """Return the name under which the screen with this noun is offered."""
+    return next(command.offered_name for command in NOUNS if command.name == noun)
+
+
 OPEN = UiCommand(name="open", help="open the selected item", key="enter")
-BACK = UiCommand(name="back", help="remove the filter, or go up the path", key="escape")
+BACK = UiCommand(name="back", help="remove the filter, return from a jump, or go up", key="escape")
 LAST = UiCommand(name="last", label="previous screen", help="return to the last screen", key="minus", of_app=True)
 ACTIONS = UiCommand(name="actions", help="list all that can be done with the selected item", key="full_stop,a")
 DETAIL_DOWN = UiCommand(
@@ -220,10 +228,10 @@ REMOVE = _hsm_change("remove", "delete the selected HSM, or the named ones", Arg
     key="ctrl+d", label="delete"
 )
 REPLACE = _hsm_change("replace", "replace the selected or named HSM with a new one", ArgumentKind.HSM)._replace(key="X")
-RESUME = UiCommand(name="resume", help="resume the interrupted operation", takes=ArgumentKind.OPERATION, changes=True)
+RESUME = UiCommand(name="resume", help="resume a stopped or failed change", takes=ArgumentKind.OPERATION, changes=True)
 ABANDON = UiCommand(
     name="abandon",
-    help="close an interrupted operation without finishing it",
+    help="close a stopped or failed change without finishing it",
     key="ctrl+d",
     takes=ArgumentKind.REASON,
     changes=True,

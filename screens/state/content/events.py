@@ -17,7 +17,7 @@ from typing import Any
 from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
-from hsmctl.change.rules.operation import operations
+from hsmctl.change.rules.operation import OperationState, operations
 from hsmctl.connection import Connection
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.state.rules.past_check import PastCheck
@@ -51,13 +51,26 @@ def read_events(connection: Connection, cluster_id: str, since: datetime, until:
         local_events = [*_check_events(connection.history.checks(cluster_id, since), cluster_id)]
         records = list(connection.journal.records(since))
         local_events += _key_generation_events(records, cluster_id)
+        changes = [operation for operation in operations(records) if operation.target == cluster_id]
+        open_changes = (operation for operation in changes if operation.state is OperationState.OPEN)
+        running_ids = {
+            operation.operation_id for operation in open_changes if connection.operations.running_by(operation)
+        }
     except HsmctlError as error:
         return replace(
             timeline, looked=(*timeline.looked, SourceRead(source=EventSource.JOURNAL, name="checks", error=error))
         )
     events = (*timeline.happenings, *(event for event in local_events if since <= event.at <= until))
     in_order = sorted(_with_aws_identities(events), key=lambda event: event.at)
-    return replace(timeline, happenings=tuple(join_into_actions(in_order, operations(records), since)))
+    return replace(timeline, happenings=tuple(join_into_actions(in_order, changes, since, running_ids)))
+
+
+def with_cluster_name(timeline: Timeline, name: str) -> Timeline:
+    """Return the timeline with the cluster's name, if it has one, in the place of its id in the titles."""
+    if not name:
+        return timeline
+    events = (replace(event, title=event.title.replace(timeline.cluster_id, name)) for event in timeline.happenings)
+    return replace(timeline, happenings=tuple(events))
 
 
 def event_title(event: TimelineEvent) -> str:
@@ -66,16 +79,18 @@ def event_title(event: TimelineEvent) -> str:
 
 
 def caller_name(event: TimelineEvent) -> str:
-    """Return the last part of the caller's ARN, or else the user; with a question mark if that is a guess."""
+    """Return the last part of the caller's ARN, or else the user; and say so if that is a guess."""
     name = event.who.rpartition("/")[2]
-    return f"{name}?" if event.is_who_inferred else name
+    return f"probably {name}" if event.is_who_inferred else name
 
 
 def event_mark(event: TimelineEvent) -> Mark | None:
-    """Return the symbol of a failure, an alarm or a passed check; None for all other events.
+    """Return the symbol of a change, a failure, an alarm or a passed check; None for all other events.
 
     A failed login (`CN_LOGIN` in the HSM audit log) does not count as a failure here.
     """
+    if event.change:
+        return event.change.mark
     if event.failed and event.what != "CN_LOGIN":
         return Mark.BAD
     if event.weight is Importance.ALARM:
@@ -139,7 +154,7 @@ def _check_event(check: PastCheck, cluster_id: str) -> TimelineEvent:
     if check.passed:
         outcome = "passed"
     elif differs:
-        outcome = "failed"
+        outcome = "found a problem"
     else:
         outcome = "incomplete"
     return TimelineEvent(

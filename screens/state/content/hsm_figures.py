@@ -45,9 +45,8 @@ class HsmFigures(NamedTuple):
 
 
 class LastHour(NamedTuple):
-    """The counts that the status and the sync check have already read."""
+    """The counts of sessions that the status has already read."""
 
-    keys: Samples
     sessions: Samples
     read_at: datetime
 
@@ -57,10 +56,8 @@ def last_hour(cluster: Cluster, fleet: FleetState) -> LastHour | None:
     facts = fleet.facts(cluster)
     if facts is None:
         return None
-    evidence = _newest_evidence(cluster, fleet)
-    keys = evidence.series.get(KEY_METRIC, {}) if evidence else {}
     sessions = facts.sessions.value if isinstance(facts.sessions, Ok) else {}
-    return LastHour(keys, sessions, facts.at)
+    return LastHour(sessions, facts.at)
 
 
 def _newest_evidence(cluster: Cluster, fleet: FleetState) -> ClusterEvidence | None:

@@ -25,6 +25,7 @@ from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.facts.watched_hsms import WatchedHsms
 from hsmctl.screens.state.facts.watched_links import WatchedLinks
 from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan, without_checklist
 from hsmctl.status.rules.causes import adjust_for_repairs
@@ -33,6 +34,7 @@ from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.starting import allow_time_to_activate
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
+from hsmctl.status.rules.unfinished import in_change_words
 
 NewerFacts = Mapping[str, Any]
 """Values for fields of `Facts`, by name."""
@@ -70,6 +72,7 @@ class KnownFacts:
         """By cluster id: what ran while the clusters were listed. An earlier or later status cannot explain them."""
         self.repairs = WatchedRepairs()
         self.links = WatchedLinks()
+        self.hsms = WatchedHsms()
         self._hosts: dict[str, HostChecks] = {}
         """By cluster id. A status does not ask the hosts, so it does not replace these."""
         self._status_facts: dict[str, Facts] = {}
@@ -138,6 +141,8 @@ class KnownFacts:
             self.repairs.watch(status, _changes_of(status.cluster, changes), now)
             if cluster_id in self._status_facts:
                 self.links.watch(status, now)
+            if status.facts:
+                self.hsms.watch(status.facts, now)
             if status.facts and (check := checks.get(cluster_id)):
                 overtaken = not check.waiting_for and _is_outdated(check, status.facts, status.problems)
                 if overtaken != check.is_overtaken:
@@ -165,7 +170,7 @@ class KnownFacts:
         has_failed_run = any(run.error for run in _changes_of(cluster, fleet.unread_runs))
         is_interrupted = has_failed_run or any(problem.cause is Cause.INTERRUPTED for problem in status.problems)
         problems = []
-        for problem in allow_time_to_activate(status.problems, planned, now):
+        for problem in map(in_change_words, allow_time_to_activate(status.problems, planned, now)):
             if problem.cause is Cause.HELD and fleet.awaits_first_readings(cluster):
                 problems.append(replace(problem, remedy=_NOT_YET_KNOWN))
             elif problem.cause is Cause.HELD and not is_journal_read:

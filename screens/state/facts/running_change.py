@@ -23,6 +23,7 @@ from hsmctl.change.rules.event import (
     StepStarted,
 )
 from hsmctl.change.rules.operation import Operation, StepState
+from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.change.rules.plan import Plan
 from hsmctl.screens.state.facts.step_counter import CountedStep, position_text
 
@@ -86,10 +87,24 @@ class RunningChange:
         return self.stop_request.is_set() and isinstance(self.error, Interrupted)
 
     @property
+    def change_state(self) -> ChangeState:
+        """Whether it is running, stopped, failed or done."""
+        if self.running:
+            return ChangeState.RUNNING
+        if self.was_stopped:
+            return ChangeState.STOPPED
+        return ChangeState.FAILED if self.error else ChangeState.DONE
+
+    @property
+    def outcome(self) -> str:
+        """Its state and title."""
+        return outcome_text(self.change_state, self.title)
+
+    @property
     def how_to_continue(self) -> str:
         """The advice after a stop. The journal cannot resume a change that it has not recorded yet."""
         if self.operation_id:
-            return "To continue later, press x and then f."
+            return "Later, f resumes it in Operations (x)."
         return "To continue later, start the change again."
 
     @property

@@ -350,7 +350,7 @@ class ContextSession:
 
     async def read_unfinished(self) -> None:
         """Read the interrupted operations, and the resources that restore tests have left behind."""
-        from hsmctl.status.rules.unfinished import work_problems
+        from hsmctl.status.rules.unfinished import in_change_words, work_problems
 
         if self._reading_unfinished:
             return
@@ -362,7 +362,7 @@ class ContextSession:
                 statuses = tuple(self.fleet.statuses.values())
                 work = await call(lambda: read_unfinished_work(self.connection))
                 await self._note_runs_elsewhere()
-                problems = work_problems(statuses, work)
+                problems = tuple(map(in_change_words, work_problems(statuses, work)))
                 if problems != self.fleet.unfinished:
                     self._set_fleet(self.fleet._replace(unfinished=problems))
         except HsmctlError as error:
@@ -436,9 +436,10 @@ class ContextSession:
         if self._facts.repairs.finished.pop(cluster.cluster_id, None):
             self._set_fleet(self.fleet)
 
-    def link_events(self, cluster: Cluster) -> tuple[TimelineEvent, ...]:
-        """Return when the links of the cluster's clients were seen to go down or come back, oldest first."""
-        return self._facts.links.events.get(cluster.cluster_id, ())
+    def seen_events(self, cluster: Cluster) -> tuple[TimelineEvent, ...]:
+        """Return when the cluster's HSMs and the links of its clients were seen to go down or come back."""
+        link_events = self._facts.links.events.get(cluster.cluster_id, ())
+        return *link_events, *self._facts.hsms.events.get(cluster.cluster_id, ())
 
     async def read_holds(self) -> None:
         """Read the holds on clusters; if that fails, the last known ones stay, with the error."""

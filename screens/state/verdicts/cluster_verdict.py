@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.marks import Mark, Tone
-from hsmctl.base.text_format import and_more, instant, pluralize
+from hsmctl.base.text_format import instant, pluralize
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.screens.state.facts.fleet_state import FleetState, KnownProblems
 from hsmctl.screens.state.facts.last_known import KnownCluster, LastKnown
@@ -36,9 +36,9 @@ from hsmctl.screens.state.verdicts.signs import (
     sign_of,
 )
 from hsmctl.screens.state.words.capitals import sentence
-from hsmctl.screens.state.words.problem_count import needing_attention
+from hsmctl.screens.state.words.problem_count import needing_attention, with_more_problems
 from hsmctl.screens.state.words.short_names import cluster_name
-from hsmctl.status.rules.certificate_findings import unread_kinds
+from hsmctl.status.rules.certificate_findings import known_certificates, unread_kinds
 from hsmctl.status.rules.client_findings import failed_probes
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.starting import will_activate
@@ -146,7 +146,7 @@ def _summary(cluster: Cluster, problems: Sequence[Problem]) -> str:
         return f"{pluralize(len(problems), 'key')} {verb} {_where_missing(cluster, problems)}"
     worst, *others = problems
     name = _summary(cluster, [worst]) if _is_missing_key(worst) else problem_name(worst)
-    return f"{name} ({and_more(len(others))})" if others else name
+    return with_more_problems(name, len(others))
 
 
 def _is_missing_key(problem: Problem) -> bool:
@@ -175,11 +175,11 @@ def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | Non
 
 
 def _certificates_area(cluster: Cluster, fleet: FleetState) -> tuple[Mark | None, str]:
-    """Return the mark and title for certificates. A pass is titled `Known certs` if some were not read."""
+    """Return the mark and title for certificates. If some kinds were not read, a pass counts those that were."""
     mark = _area_mark(cluster, fleet, "", StatusTopic.CERTIFICATE)
     status = fleet.statuses.get(cluster.cluster_id)
     if mark and mark.tone is Tone.GOOD and status and status.facts and unread_kinds(status.facts):
-        return mark, "Known certs"
+        return mark, pluralize(len(known_certificates(status.facts)), "certificate")
     return mark, "Certificates"
 
 

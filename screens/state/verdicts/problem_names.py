@@ -110,7 +110,7 @@ def _cluster_fault(problem: Problem) -> str:
     if problem.cause is Cause.HELD:
         return "on hold: nothing can be deleted"
     if problem.cause is Cause.INTERRUPTED:
-        return "a change is unfinished"
+        return f"a change has {problem.brief}"
     if problem.topic is StatusTopic.KEYS and not problem.sync_finding and problem.cause is not Cause.COPYING:
         return f"keys: {problem.brief}"
     if problem.topic is StatusTopic.STATE:

@@ -31,3 +31,8 @@ def problem_count(problems: Sequence[Problem]) -> str:
     if counted := needing_attention(problems):
         return pluralize(len(counted), "problem")
     return "work in progress"
+
+
+def with_more_problems(worst: str, others: int) -> str:
+    """Return a banner's sentence about the worst problem, with the number of the others."""
+    return f"{worst}, and {pluralize(others, 'more problem')}" if others else worst

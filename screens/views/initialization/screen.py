@@ -22,6 +22,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import elapsed_text
+from hsmctl.change.rules.outcome import ChangeState, change_state
 from hsmctl.cluster.rules.initialization import InitializationStep
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.initialization.rules.up_steps import NOUN, UpAction
@@ -32,7 +33,7 @@ from hsmctl.screens.frame.plan_change import confirm_and_resume
 from hsmctl.screens.frame.unavailable_command import why_unavailable
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import UiCommand, form_command
-from hsmctl.screens.state.commands.command_list import BACK, DESCRIBE, KEY, NEW, OPERATION, OVERVIEW
+from hsmctl.screens.state.commands.command_list import BACK, DESCRIBE, FIX, KEY, NEW, OPERATION, OVERVIEW
 from hsmctl.screens.state.facts.cluster_progress import ClusterProgress, Stage, read_progress
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.running_change import RunningChange
@@ -148,7 +149,8 @@ class InitializationScreen(BaseScreen):
         if self._is_change_running:
             return OPERATION, DESCRIBE, BACK
         if self._progress.current:
-            return (PROCEED._replace(label=_proceed_label(self._progress)), DESCRIBE, BACK)
+            command = FIX if _can_resume(self._progress) else PROCEED
+            return (command._replace(label=_proceed_label(self._progress)), DESCRIBE, BACK)
         return (OVERVIEW, KEY, BEGIN, DESCRIBE)
 
     def body(self) -> ComposeResult:
@@ -230,7 +232,7 @@ class InitializationScreen(BaseScreen):
             self.hsmctl_app.action_new()
         elif unfinished and self._warned_operation_id != unfinished.operation_id:
             self._warned_operation_id = unfinished.operation_id
-            self.notify("This cluster is not finished. To begin another one anyway, press + again.")
+            self.notify("This cluster is not ready yet. To begin another one anyway, press + again.")
         else:
             if operation:
                 self._hidden_operation_id = operation.operation_id
@@ -418,7 +420,7 @@ class InitializationScreen(BaseScreen):
             return Mark.PENDING, "loading", "Reading how far the cluster is"
         risk = takeover_warning(cluster) if cluster else ""
         if run and run.error and not run.was_stopped:
-            return Mark.BAD, "stopped", ". ".join(filter(None, (risk, error_text(run.error))))
+            return Mark.BAD, ChangeState.FAILED, ". ".join(filter(None, (risk, error_text(run.error))))
         if unfinished and not progress.interrupted:
             return Mark.PENDING, "running", "Another process is bringing up this cluster"
         if status and status.critical:
@@ -426,24 +428,22 @@ class InitializationScreen(BaseScreen):
         if risk:
             return Mark.BAD, "unsafe", risk
         if unfinished:
-            return (
-                Mark.ATTENTION,
-                "unfinished",
-                unfinished.error or f"Left at step {number}; enter resumes it",
-            )
+            state = change_state(unfinished, is_running=False)
+            return state.mark, state, unfinished.error or f"At step {number}; f resumes it"
         if progress.interrupted:
-            return (Mark.ATTENTION, "unfinished", f"{progress.interrupted[0].plan.title}; enter resumes it")
+            state = change_state(progress.interrupted[0], is_running=False)
+            return state.mark, state, f"{capital(progress.interrupted[0].plan.title)}; f resumes it"
         if cluster is None:
             return Mark.PENDING, "new", "Nothing is created before you have seen and confirmed the plan"
-        state = f"{cluster_name(cluster)} is {cluster.state.upper()}"
+        says = f"{cluster_name(cluster)} is {cluster.state.upper()}"
         if progress.current is None:
-            return Mark.REPORTED, "ready", f"{state} with {summary(Stage.MORE_HSMS, progress)}"
+            return Mark.REPORTED, "ready", f"{says} with {summary(Stage.MORE_HSMS, progress)}"
         if progress.operation and progress.current is Stage.SIGN and (csr := progress.operation.found.get("csr_file")):
             return Mark.ATTENTION, "waiting", f"Have your offline CA sign {csr}, then continue"
         return (
             Mark.ATTENTION,
-            "unfinished",
-            f"{state}; next is step {number}, {progress.current.title}",
+            "not ready",
+            f"{says}; next is step {number}, {progress.current.title}",
         )
 
     def _step_symbol(self, stage: Stage) -> Span:
@@ -510,15 +510,19 @@ class InitializationScreen(BaseScreen):
             if stage is progress.current:
                 keys += keycap("enter", f":{single}")
         else:
-            keys = keycap("enter", _proceed_label(progress))
+            keys = keycap("f" if _can_resume(progress) else "enter", _proceed_label(progress))
         if names and stage not in progress.passed and not progress.open_operation:
             return [alone, (SPACE, *keys)]
         return [(), (SPACE, *keys)]
 
 
+def _can_resume(progress: ClusterProgress) -> bool:
+    return bool(progress.open_operation or progress.interrupted)
+
+
 def _proceed_label(progress: ClusterProgress) -> str:
     """Return the label of the command that continues, for both the panel and the footer."""
-    if progress.open_operation or progress.interrupted:
+    if _can_resume(progress):
         return "Resume"
     if progress.cluster:
         return "Continue"

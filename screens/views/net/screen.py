@@ -528,6 +528,7 @@ class NetScreen(ClusterBaseScreen):
         width = self.app.size.width - 2
         columns = client_columns(self._reachability, self.known_problems, self._zones, self._chosen_hsm, width)
         self.matrix.show(self._reachability.client_paths, columns)
+        self.matrix.reveal_new_first_row()
         self._show_path()
 
     @property

@@ -13,6 +13,7 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import age, pluralize
 from hsmctl.cluster.rules.past_drills import PastDrill
+from hsmctl.cluster.rules.staying import staying_hsms
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.state.verdicts.signs import (
@@ -26,7 +27,7 @@ from hsmctl.screens.widgets.glyph import SPACE, Span, Spans, TextRole, role, sig
 from hsmctl.screens.widgets.plot import gauge
 from hsmctl.status.rules.client_findings import failed_probes, has_reached_all
 from hsmctl.status.rules.facts import ClientReach, Facts
-from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.token.rules.hsm_limits import HSMS, SESSIONS, limits
 
@@ -224,7 +225,7 @@ def capacity_lines(cluster: Cluster, status: ClusterStatus | None, width: int, *
     """Show the limits of the cluster, and whether it survives the loss of a zone. `roomy` adds the counts."""
     return [
         *(_meter_line(meter, width, roomy=roomy) for meter in _meters(cluster, status)),
-        *_zone_loss_lines(cluster, width),
+        *_zone_loss_lines(status, width),
     ]
 
 
@@ -246,7 +247,7 @@ def key_count_note(status: ClusterStatus | None, listed_in_keys: int | None) -> 
     listed_by_check = check.key_count.total if check and check.key_count else None
     # The listed counts that are known and differ from CloudWatch's, which is `part` times the limit.
     differing_counts = {listed_in_keys, listed_by_check} - {None, round(meter.part * meter.most)}
-    return "Keys of all users, delayed" if differing_counts else ""
+    return "Keys as last counted by AWS" if differing_counts else ""
 
 
 def _meters(cluster: Cluster, status: ClusterStatus | None) -> Iterator[_Meter]:
@@ -301,16 +302,23 @@ def _used_of_limit(meter: _Meter, figure_role: TextRole) -> Spans:
     return (f"{used:>7}", figure_role), (f" of {meter.most:,}", TextRole.MUTED)
 
 
-def _zone_loss_lines(cluster: Cluster, width: int) -> Iterator[Spans]:
-    """Yield how many active HSMs remain if the AZ with the most of them fails."""
-    zones = [hsm.zone for hsm in cluster.active_hsms]
-    if zones:
-        remaining = len(zones) - max(map(zones.count, zones))
-        verb = "remains" if remaining == 1 else "remain"
-        says = f" If an AZ fails, {pluralize(remaining, 'HSM')} {verb}"
-        if len(says) > width:
-            says = f" AZ outage: {pluralize(remaining, 'HSM')} left"
-        yield ((says, TextRole.MUTED),)
+def _zone_loss_lines(status: ClusterStatus | None, width: int) -> Iterator[Spans]:
+    """Yield how many working HSMs remain if the AZ with the most of them fails; nothing while that is unknown."""
+    if status is None or status.facts is None:
+        return
+    if any(
+        problem.topic is StatusTopic.HSM and problem.severity is StatusSeverity.UNKNOWN for problem in status.problems
+    ):
+        return
+    zones = [hsm.zone for hsm in staying_hsms(status.cluster, (), status.facts.situation.unhealthy)]
+    if not zones:
+        return
+    remaining = len(zones) - max(map(zones.count, zones))
+    hsms = pluralize(remaining, "HSM") if remaining else "no HSM"
+    says = f" If an AZ fails, {hsms} {'remain' if remaining > 1 else 'remains'}"
+    if len(says) > width:
+        says = f" AZ outage: {hsms} left"
+    yield ((says, TextRole.MUTED),)
 
 
 def _day_sign(day: date, days: set[date], gap: str) -> Span:

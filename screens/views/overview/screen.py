@@ -202,6 +202,7 @@ class OverviewScreen(ClusterBaseScreen):
         self._clients.can_focus = bool(clients)
         if clients != list(self._clients.rows.items):
             self._clients.show(clients, client_columns(clients))
+            self._clients.reveal_new_first_row()
         if not clients:
             self._clients.set_empty_text(NOT_READ if is_unread else no_client_lines(status))
         if is_unread:
@@ -214,7 +215,7 @@ class OverviewScreen(ClusterBaseScreen):
 
     @work(group="events", exclusive=True)
     async def _read_events(self) -> None:
-        read = partial(recent_events.read_recent_actions, self.session.connection, self.cluster.cluster_id)
+        read = partial(recent_events.read_recent_actions, self.session.connection, self.cluster)
         try:
             self._recent_events = await call(read)
         except HsmctlError as error:
@@ -407,7 +408,7 @@ class OverviewScreen(ClusterBaseScreen):
         areas[-1] = areas[-1][0].rstrip(), areas[-1][1]
         # The last area is that of the certificates; its title is shortened if the line does not fit.
         if sum(len(text) for text, _ in areas) > room.width:
-            areas[-1] = " Certs", areas[-1][1]
+            areas[-1] = areas[-1][0].replace("ertificate", "ert"), areas[-1][1]
         most_lines = 2 if self.has_class("-tall") or not self.table.rows.items else 1
         return [*verdict_lines(*cluster_verdict(cluster, self.fleet), room.width, note, most_lines), tuple(areas)]
 
@@ -415,8 +416,8 @@ class OverviewScreen(ClusterBaseScreen):
         if self.fleet.error is LAB_STOPPED:
             return NOT_READ
         if self._recent_events:
-            link_events = self.session.link_events(self.cluster)
-            return list(recent_events.event_lines(self._recent_events, link_events, room))
+            seen_events = self.session.seen_events(self.cluster)
+            return list(recent_events.event_lines(self._recent_events, seen_events, room))
         return READING
 
     def _show_sessions(self) -> None:

@@ -1,7 +1,7 @@
 """The Overview tab's row of cards, one for each Availability Zone, in which an HSM can be selected.
 
 A card shows each HSM as a *tile* (a widget of three lines or more), as one or two lines, or only as a status symbol,
-called a *sign*. High tiles and wide lines also plot the keys and sessions of the last hour. The room and the number of
+called a *sign*. High tiles and wide lines also plot the sessions of the last hour. The room and the number of
 HSMs alone decide which, so that nothing moves when a reading or a problem arrives.
 """
 
@@ -33,7 +33,7 @@ _MIN_LINE_WIDTH = 24
 """Least width of an HSM's line."""
 _SIGN_WIDTH = 2
 _PLOT_TILE_HEIGHT = 4
-"""The lines of text in a tile with plots. Without further lines, the plots stand beside the counts."""
+"""The lines of text in a tile with plots. Without further lines, the plot stands beside the count."""
 _PLOT_ASPECT = 14
 """The columns that a tile needs for each line of a plot. Tiles above one another share these lines."""
 _MIN_PLOT_LINE_WIDTH = 52
@@ -41,23 +41,6 @@ _MIN_STATE_LINE_WIDTH = 36
 """Width from which a line has room for the HSM's state."""
 _NAME_WIDTH = len(" ? hsm-abcdefghijk ")
 _INDENT = ("   ", TextRole.PLAIN)
-
-
-class HsmPlots:
-    """The plots of one reading. Each is drawn once, because a moving selection redraws the cards."""
-
-    def __init__(self, hour: LastHour) -> None:
-        self.keys = CountPlots(hour.keys, hour.read_at)
-        self.sessions = CountPlots(hour.sessions, hour.read_at)
-        self._drawn: dict[tuple[HsmFigures, Size], tuple[list[Spans], list[Spans]]] = {}
-
-    def lines(self, hsm: HsmFigures, size: Size) -> tuple[list[Spans], list[Spans]]:
-        """Return the plots of keys and of sessions. A gap has a colour only if the HSM has a problem."""
-        if (hsm, size) not in self._drawn:
-            gap_role = role(hsm.mark) if hsm.is_troubled else TextRole.KEY_PLOT
-            keys = self.keys.gap_lines(hsm.hsm_id, size.width, size.height, gap_role)
-            self._drawn[hsm, size] = keys, self.sessions.load_lines(hsm.hsm_id, size.width, size.height)
-        return self._drawn[hsm, size]
 
 
 class HsmClicked(Message):
@@ -75,10 +58,10 @@ class HsmTile(Detail):
     ALLOW_SELECT = False
 
     def __init__(self) -> None:
-        self._shown_hsm: tuple[HsmFigures, HsmPlots | None, bool] | None = None
+        self._shown_hsm: tuple[HsmFigures, CountPlots | None, bool] | None = None
         super().__init__()
 
-    def show_hsm(self, hsm: HsmFigures, plots: HsmPlots | None, *, selected: bool) -> None:
+    def show_hsm(self, hsm: HsmFigures, plots: CountPlots | None, *, selected: bool) -> None:
         """Draw an HSM, with a tinted background if it has a problem."""
         if self._shown_hsm == (hsm, plots, selected):
             return
@@ -124,13 +107,15 @@ class HsmLines(Detail):
     def __init__(self) -> None:
         super().__init__(classes="lines")
         self._hsms: Sequence[HsmFigures] = ()
-        self._plots: HsmPlots | None = None
+        self._plots: CountPlots | None = None
         self._selected = ""
         self._line_layout = _LineLayout()
         self._cells: tuple[Size, list[list[_Cell]]] | None = None
         self._lines = self._hsm_lines
 
-    def show_hsms(self, hsms: Sequence[HsmFigures], layout: _LineLayout, plots: HsmPlots | None, selected: str) -> None:
+    def show_hsms(
+        self, hsms: Sequence[HsmFigures], layout: _LineLayout, plots: CountPlots | None, selected: str
+    ) -> None:
         """Draw the HSMs. `selected` is the id of the one to highlight, or empty."""
         if (hsms, layout, plots, selected) == (self._hsms, self._line_layout, self._plots, self._selected):
             return
@@ -197,7 +182,7 @@ class ZoneCards(Area, can_focus=True):
         self._room: Size | None = None
         self._shape: tuple[object, ...] = ()
         self._hour: LastHour | None = None
-        self._plots: HsmPlots | None = None
+        self._plots: CountPlots | None = None
         """None unless there is room for plots, and the counts were read."""
         self.has_plots = False
         """Whether the cards have room for the last hour."""
@@ -280,7 +265,7 @@ class ZoneCards(Area, can_focus=True):
         self._prepare_plots(has_room=spare_lines >= 0)
         self._tile_height = _MIN_TILE_SIZE.height - 1
         if self.has_plots:
-            self._tile_height = _PLOT_TILE_HEIGHT + 2 * min(spare_lines // 2, room.width // _PLOT_ASPECT // rows)
+            self._tile_height = _PLOT_TILE_HEIGHT + min(spare_lines, room.width // _PLOT_ASPECT // rows)
         return rows * (self._tile_height + 1) - 1
 
     def _prepare_plots(self, *, has_room: bool) -> None:
@@ -288,7 +273,7 @@ class ZoneCards(Area, can_focus=True):
         if not has_room:
             self._plots = None
         elif self._hour and self._plots is None:
-            self._plots = HsmPlots(self._hour)
+            self._plots = CountPlots(self._hour.sessions, self._hour.read_at)
 
     def action_move(self, right: int, down: int) -> None:
         """Select the HSM beside, above or below the selected one."""
@@ -330,7 +315,7 @@ class ZoneCards(Area, can_focus=True):
         self._update_cards()
 
     def _update_cards(self) -> None:
-        """Redraw the HSMs in the existing cards. A card's note says what its bare numbers are."""
+        """Redraw the HSMs in the existing cards. A card's note says what its plots or bare numbers are."""
         selected = self._selected if self._shows_selection else ""
         for panel, hsms in zip(self.query_children(Panel), self._zones.values(), strict=False):
             has_selection = any(hsm.hsm_id == selected for hsm in hsms)
@@ -342,10 +327,10 @@ class ZoneCards(Area, can_focus=True):
             panel.note(self._note(len(hsms)))
 
     def _note(self, hsm_count: int) -> str:
+        if hsm_count and self._plots:
+            return self._plots.legend
         if not hsm_count or self._tiles_per_row or self._line_layout.has_state_line:
             return ""
-        if self._plots:
-            return "keys and sessions"
         return "keys" if self._line_layout.columns else pluralize(hsm_count, "HSM")
 
 
@@ -392,7 +377,7 @@ def _state_span(hsm: HsmFigures) -> Span:
     return capital(hsm.state), state_role
 
 
-def _tile_lines(hsm: HsmFigures, plots: HsmPlots | None, room: Size, *, selected: bool) -> list[Spans]:
+def _tile_lines(hsm: HsmFigures, plots: CountPlots | None, room: Size, *, selected: bool) -> list[Spans]:
     name = _name_spans(hsm, TextRole.STRONG, selected=selected)
     state = _INDENT, _state_span(hsm)
     keys = _INDENT, (_count_text(hsm.keys, "key"), TextRole.BAD if hsm.behind else TextRole.PLAIN)
@@ -405,28 +390,16 @@ def _tile_lines(hsm: HsmFigures, plots: HsmPlots | None, room: Size, *, selected
     if plots is None:
         return [name, with_note(state, session_count), with_note(keys, users)]
     sessions = _INDENT, (session_count, TextRole.PLAIN)
-    plot_height = (room.height - _PLOT_TILE_HEIGHT) // 2
+    plot_height = room.height - _PLOT_TILE_HEIGHT
     if plot_height < 1:
-        key_plot, session_plot = plots.lines(hsm, Size(room.width - len("   2,048 sessions "), 1))
-        return [
-            name,
-            with_note(state, users),
-            align_left_and_right(keys, key_plot[0], room.width),
-            align_left_and_right(sessions, session_plot[0], room.width),
-        ]
-    key_plot, session_plot = plots.lines(hsm, Size(room.width - len(_INDENT[0]), plot_height))
-    return [
-        name,
-        with_note(state, users),
-        keys,
-        *((_INDENT, *line) for line in key_plot),
-        sessions,
-        *((_INDENT, *line) for line in session_plot),
-    ]
+        (plot,) = plots.lines(hsm.hsm_id, Size(room.width - len("   2,048 sessions "), 1))
+        return [name, with_note(state, users), keys, align_left_and_right(sessions, plot, room.width)]
+    plot_lines = plots.lines(hsm.hsm_id, Size(room.width - len(_INDENT[0]), plot_height))
+    return [name, with_note(state, users), keys, sessions, *((_INDENT, *line) for line in plot_lines)]
 
 
 def _lay_out_cells(
-    hsms: Sequence[HsmFigures], layout: _LineLayout, plots: HsmPlots | None, width: int, selected: str
+    hsms: Sequence[HsmFigures], layout: _LineLayout, plots: CountPlots | None, width: int, selected: str
 ) -> list[list[_Cell]]:
     """Arrange a zone's HSMs in rows of cells. Signs are followed by the selected HSM and those with problems."""
     if layout.has_state_line:
@@ -459,8 +432,8 @@ def _two_line_cells(hsm: HsmFigures, width: int, selected: str) -> list[_Cell]:
     return [_Cell(hsm.hsm_id, tuple(fit_spans(line, width))) for line in (name, state)]
 
 
-def _line_cell(hsm: HsmFigures, plots: HsmPlots | None, width: int, selected: str) -> _Cell:
-    """Return an HSM's line. A state other than active takes the place of the plot of keys, if there is room."""
+def _line_cell(hsm: HsmFigures, plots: CountPlots | None, width: int, selected: str) -> _Cell:
+    """Return an HSM's line. It names a state other than active, if there is room."""
     problem_role = role(hsm.mark) if hsm.is_troubled else None
     name = _name_spans(hsm, problem_role or TextRole.PLAIN, selected=hsm.hsm_id == selected)
     counts: Spans = ((_count_text(hsm.keys), problem_role or TextRole.MUTED),)
@@ -471,10 +444,8 @@ def _line_cell(hsm: HsmFigures, plots: HsmPlots | None, width: int, selected: st
     return _Cell(hsm.hsm_id, align_left_and_right(name, counts, width))
 
 
-def _plotted_counts(hsm: HsmFigures, plots: HsmPlots, width: int, key_role: TextRole) -> Spans:
-    keys = f" {_count_text(hsm.keys).rjust(len(_count_text(plots.keys.high)))}  "
-    sessions = f" {_count_text(hsm.sessions).rjust(len(_count_text(plots.sessions.high)))}"
-    key_plot, session_plot = plots.lines(hsm, Size((width - len(keys) - len(sessions)) // 2, 1))
-    if hsm.state != "active":
-        key_plot = [()]
-    return *key_plot[0], (keys, key_role), *session_plot[0], (sessions, TextRole.MUTED)
+def _plotted_counts(hsm: HsmFigures, plots: CountPlots, width: int, key_role: TextRole) -> Spans:
+    """Return the count of keys, and in the right half the plot and the count of sessions."""
+    sessions = f" {_count_text(hsm.sessions).rjust(len(_count_text(plots.high)))}"
+    (plot,) = plots.lines(hsm.hsm_id, Size(width // 2 - len(sessions), 1))
+    return (f" {_count_text(hsm.keys, 'key')}  ", key_role), *plot, (sessions, TextRole.MUTED)

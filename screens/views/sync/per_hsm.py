@@ -35,7 +35,7 @@ _GAP = 2
 _SIGN_WIDTH = 3
 _ZONE_WIDTH = 4
 _SHORT_NAME_WIDTH = 8
-_LEAST_PLOT_WIDTH = 10
+_PLOT_HEADING = "Fewer keys, last hour"
 _LEGEND = " Has the key: (yes) and (no) are inferred, ? is unknown."
 
 
@@ -118,8 +118,8 @@ class PerHsm:
         free_width = room.width - _SIGN_WIDTH - self._name_width - _ZONE_WIDTH
         columns, legend = self._columns(free_width)
         plot_width = min(60, free_width - _total_width(columns) - _GAP)
-        plot_heading = "Gap in keys, last hour" if plot_width >= 22 else "Gap, 1 h"
-        if plot_width < _LEAST_PLOT_WIDTH:
+        plot_heading = _PLOT_HEADING
+        if plot_width < len(_PLOT_HEADING):
             plot_width = 0
             plot_heading = ""
         rows = room.height - 1 - len(legend)

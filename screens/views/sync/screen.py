@@ -113,6 +113,8 @@ _CHECK_AGAIN = NextStep(
 )
 _LIST_WIDTH = 44
 """The least width of the list beside many HSMs."""
+_LEAST_HSM_LINES = 4
+"""A heading, the worst HSM, a count of the others, and a legend."""
 _KEEP_COPIES_CAUTION = "Do not delete any copy of the key, and do not recreate it."
 
 
@@ -628,13 +630,22 @@ class SyncScreen(ClusterOrTokenScreen):
         self._steps_panel.note(repair.progress if repair else "")
         if repair:
             self._steps_panel.entitle(repair.title or "Next steps")
-            self._steps.draw(lambda room: repair_lines(repair, room, caution))
+            self._steps.draw(lambda room: self._with_hsms(repair_lines(repair, room, caution), room))
         elif finished:
             self._steps_panel.entitle(finished.title)
             self._steps.draw(partial(finished_repair_lines, finished))
         else:
             self._steps_panel.entitle("Ways to check")
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
+
+    def _with_hsms(self, steps: Sequence[Spans], room: Size) -> Sequence[Spans]:
+        """Add the HSMs below the steps, if the screen is too narrow for their own pane and lines are to spare."""
+        spare = room.height - len(steps)
+        if not self.has_class("-narrow") or spare < _LEAST_HSM_LINES:
+            return steps
+        hsms = self._hsm_lines(Size(room.width, spare))
+        gap = [()] if len(hsms) < spare else []
+        return [*steps, *gap, *hsms]
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
         """Return the `:check` commands that are possible here, each with its description.

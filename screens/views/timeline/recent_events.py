@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from textual.geometry import Size
 
+from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import clock_time
@@ -22,11 +23,12 @@ from hsmctl.screens.state.content.events import (
     event_mark,
     event_title,
     read_events,
+    with_cluster_name,
     without_repeated_passes,
 )
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.widgets.column import align_left_and_right, fit_spans
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.column import align_left_and_right, cut_text
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, outcome_spans, sign
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.event_titles import opcode_title
 from hsmctl.status.rules.timeline import EventSource, Importance, Timeline, TimelineEvent
@@ -34,7 +36,7 @@ from hsmctl.status.timeline import Timelines
 
 LOOKBACK = timedelta(days=1)
 """How far back events are read."""
-_CALLER_WIDTH = 12
+_CALLER_WIDTH = 21
 _MIN_WIDTH_FOR_RESOURCE = 100
 """Width from which the HSM or backup of an event is named."""
 
@@ -58,13 +60,14 @@ def read_recent_events(connection: Connection, cluster_id: str) -> Timeline:
     return connection.use(Timelines).collect(cluster_id, now - LOOKBACK, now, seconds_left())
 
 
-def read_recent_actions(connection: Connection, cluster_id: str) -> RecentEvents:
+def read_recent_actions(connection: Connection, cluster: Cluster) -> RecentEvents:
     """Read the events, merged to one for each action and grouped for the Overview tab.
 
     Raises HsmctlError if the cluster cannot be read.
     """
     now = connection.clock.now()
-    return group_recent_events(read_events(connection, cluster_id, now - LOOKBACK, now, seconds_left()))
+    timeline = read_events(connection, cluster.cluster_id, now - LOOKBACK, now, seconds_left())
+    return group_recent_events(with_cluster_name(timeline, cluster.name))
 
 
 def group_recent_events(timeline: Timeline) -> RecentEvents:
@@ -86,14 +89,14 @@ def group_recent_events(timeline: Timeline) -> RecentEvents:
 
 
 def event_lines(
-    events: RecentEvents | HsmctlError, link_events: Sequence[TimelineEvent], room: Size
+    events: RecentEvents | HsmctlError, seen_events: Sequence[TimelineEvent], room: Size
 ) -> Iterator[Spans]:
-    """Show the sources that could not be read, then one line for each group or link event that fits into `room`."""
+    """Show the unread sources, then as many groups and events that this UI has seen as fit into `room`."""
     if isinstance(events, HsmctlError):
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read the events: {events}", TextRole.PLAIN)
         return
-    links = [EventGroup((event,)) for event in reversed(link_events) if event.at >= events.read_at - LOOKBACK]
-    groups = sorted((*links, *events.groups[: room.height]), key=lambda group: group.members[-1].at, reverse=True)
+    seen = [EventGroup((event,)) for event in reversed(seen_events) if event.at >= events.read_at - LOOKBACK]
+    groups = sorted((*seen, *events.groups[: room.height]), key=lambda group: group.members[-1].at, reverse=True)
     if events.unread:
         yield SPACE, sign(Mark.UNREADABLE), (f" Could not read {', '.join(events.unread)}; 8 shows why", TextRole.PLAIN)
     elif not groups:
@@ -107,9 +110,9 @@ def event_lines(
         )
         right: Spans = ()
         if who := caller_name(event):
-            right = tuple(fit_spans(((who, TextRole.MUTED),), _CALLER_WIDTH, right=True))
+            right = ((cut_text(who, _CALLER_WIDTH), TextRole.MUTED),)
         lead = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), SPACE
-        yield align_left_and_right((*lead, (what, TextRole.PLAIN)), right, room.width)
+        yield align_left_and_right((*lead, *outcome_spans(what, event_mark(event))), right, room.width)
 
 
 def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:
@@ -127,6 +130,6 @@ def _group_text(group: EventGroup[TimelineEvent], *, names_resource: bool) -> st
             title = capital(opcode_title(event.what))
         return f"{title} ({len(group.members):,} times in 24 h)"
     resources = [name for name in event.on if not name.startswith("cluster-") and name not in title]
-    if len(resources) == 1 and (names_resource or event.what.endswith("Hsm")):
+    if len(resources) == 1 and not event.change and (names_resource or event.what.endswith("Hsm")):
         return f"{title} ({resources[0]})"
     return title

@@ -31,7 +31,14 @@ from hsmctl.screens.frame.own_data import OwnData
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import ALARMS, CHECK, FILTER, OPEN, SESSIONS, SINCE, UNTIL
-from hsmctl.screens.state.content.events import SOURCES, caller_name, event_mark, event_title, read_events
+from hsmctl.screens.state.content.events import (
+    SOURCES,
+    caller_name,
+    event_mark,
+    event_title,
+    read_events,
+    with_cluster_name,
+)
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
@@ -39,7 +46,7 @@ from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
 from hsmctl.screens.widgets.facts import finding_lines, section
-from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, sign
+from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, outcome_spans, sign
 from hsmctl.screens.widgets.table import Table
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
 from hsmctl.status.rules.event_titles import opcode_title
@@ -174,7 +181,7 @@ def _what_cell(row: TimelineRow) -> Spans:
         bullet = sign(mark)
     else:
         bullet = SPACE
-    return bullet, (f" {fold_symbol}", TextRole.ACCENT), (row.what, TextRole.PLAIN)
+    return bullet, (f" {fold_symbol}", TextRole.ACCENT), *outcome_spans(row.what, mark)
 
 
 def _where_cell(row: TimelineRow) -> Spans:
@@ -185,7 +192,7 @@ def _where_cell(row: TimelineRow) -> Spans:
 EVENT_COLUMNS: tuple[TableColumn[TimelineRow], ...] = (
     TableColumn(heading=("TIME",), text=_time_text, role=TextRole.MUTED, sort_key=lambda line: line.last.at, width=14),
     TableColumn(heading=("WHAT",), text=_search_text, draw=_what_cell, width=20, fills=True),
-    TableColumn(heading=("WHO",), text=lambda row: caller_name(row.last), width=12),
+    TableColumn(heading=("WHO",), text=lambda row: caller_name(row.last), width=12, grows=True),
     TableColumn(
         heading=("WHERE",),
         text=lambda line: " ".join(line.last.on),
@@ -234,7 +241,7 @@ class TimelineScreen(ClusterBaseScreen):
         self._counts = Counter[Importance]()
         self._open_groups: frozenset[Hashable] = frozenset()
         """The groups that are open."""
-        self._shown_link_events: Sequence[TimelineEvent] = ()
+        self._shown_seen_events: Sequence[TimelineEvent] = ()
         self.events: Table[TimelineRow] = Table(EVENT_COLUMNS, lambda line: line.identity, id="timeline")
         self.events.shows_newest = True
         self.own = OwnData(
@@ -263,13 +270,13 @@ class TimelineScreen(ClusterBaseScreen):
         return not self._until
 
     @property
-    def _link_events(self) -> Sequence[TimelineEvent]:
-        return self.session.link_events(self.cluster)
+    def _seen_events(self) -> Sequence[TimelineEvent]:
+        return self.session.seen_events(self.cluster)
 
     def show(self) -> None:
-        """Also list a link that has just gone down or come back."""
+        """Also list a link or an HSM that has just gone down or come back."""
         super().show()
-        if self._link_events != self._shown_link_events:
+        if self._seen_events != self._shown_seen_events:
             self._show_timeline(self.own.value)
 
     def action_open(self) -> None:
@@ -318,7 +325,7 @@ class TimelineScreen(ClusterBaseScreen):
         else:
             until = now
         read = partial(read_events, connection, self._cluster.cluster_id, since, until, seconds_left())
-        return await call(read)
+        return with_cluster_name(await call(read), self._cluster.name)
 
     def _set_period(self, since: str, until: str) -> None:
         """Change the period, if it is valid."""
@@ -341,13 +348,13 @@ class TimelineScreen(ClusterBaseScreen):
 
     def _show_timeline(self, timeline: Timeline | None) -> None:
         if timeline:
-            self._shown_link_events = self._link_events
-            link_events = (
+            self._shown_seen_events = self._seen_events
+            seen_events = (
                 event
-                for event in self._link_events
+                for event in self._seen_events
                 if timeline.since <= event.at and (event.at <= timeline.until or not self._until)
             )
-            events = sorted((*timeline.happenings, *link_events), key=lambda event: event.at)
+            events = sorted((*timeline.happenings, *seen_events), key=lambda event: event.at)
             self._counts = Counter(event.weight for event in events)
             self.events.show(list(event_rows([*filter(self._is_wanted, events)], self._open_groups)))
             if self._until:
