@@ -16,7 +16,7 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.evidence import value_or
 from hsmctl.status.problem_log import ProblemLog, ProblemLogs
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families, finding_families
-from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT
+from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT, ExporterHome
 from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
@@ -38,6 +38,7 @@ class MetricsCollector:
     """The name of the current context, for the readers in `regions` that name none."""
     seconds: float
     """Time limit of a collection."""
+    home: ExporterHome = field(default_factory=ExporterHome)
     logs: ProblemLogs | None = None
     """Where an exporter reports what has changed since the last collection."""
     reads_clusters: bool = True
@@ -105,6 +106,7 @@ class MetricsCollector:
             read=result.error is None,
             is_collected=result.error is None or _are_named_clusters_gone(result),
             unfinished=result.unfinished,
+            home=self.home,
         )
 
 

@@ -18,6 +18,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import UsageError
 from hsmctl.status.region_collector import LISTING, Collected, Pacing, RegionCollector
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
+from hsmctl.status.rules.problem_words import ExporterHome
 from hsmctl.status.rules.targets import TargetGroup, region_targets
 
 WAITING = 128
@@ -35,6 +36,7 @@ class Probes:
     """The limiter of the rate of requests to AWS, used here only for its own metrics."""
     exporters: Sequence[str]
     """The addresses of all exporters that share the clusters; empty if this is the only one."""
+    home: ExporterHome = field(default_factory=ExporterHome)
     _free_waits: Semaphore = field(default_factory=lambda: Semaphore(WAITING))
 
     def probe(self, parameters: Mapping[str, str], seconds: float) -> tuple[MetricFamily, ...]:
@@ -127,7 +129,7 @@ class Probes:
             return (success,)
         oldest = min(ended_readings, key=lambda reading: reading.at)
         is_read = all(reading and reading.read for reading in readings or listing)  # else the others would seem gone
-        region = RegionMetrics(labels=labels, statuses=statuses, read=is_read)
+        region = RegionMetrics(labels=labels, statuses=statuses, read=is_read, home=self.home)
         collection = MetricsCollection(places=(region,), at=oldest.at, took=oldest.took)
         gauges = [family for family in families(collection, self.clock.now()) if not family.counts]
         return success, *gauges

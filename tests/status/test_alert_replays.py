@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,13 +21,14 @@ from support.status.alert_situations import (
     scrape_after_restart,
     world_with,
 )
-from support.status.replay import DEAD, REMOVED, replay, target
+from support.status.replay import DEAD, REMOVED, in_fresh_prometheus, replay, scrape_before_rule, target
 from support.world import CLUSTER, HSMS, NOW, REGION, World
 from support.world_faults import FAULTS
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.status.rules.alerts import FINDING_ALERTS
+from hsmctl.status.rules.rules_file import rules_file
 
 pytestmark = pytest.mark.extended
 
@@ -100,8 +102,10 @@ def test_a_page_names_the_cluster_the_fault_and_a_command(outages, name, minute)
 
 
 def test_a_page_says_when_its_facts_are_unseen(outages):
-    assert "Not seen since" not in page_of(outages, FAILED_HSM, START)["description"]
-    assert "Not seen since 1970-01-01 04:13:00" in page_of(outages, FAILED_HSM, START + UNSEEN - 2)["description"]
+    assert "Last confirmed" not in page_of(outages, FAILED_HSM, START)["description"]
+    assert (
+        "Last confirmed around 1970-01-01 04:13:00" in page_of(outages, FAILED_HSM, START + UNSEEN - 2)["description"]
+    )
 
 
 def test_an_alert_has_the_labels_of_earlier_releases(outages):
@@ -279,13 +283,125 @@ def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_pat
     assert [sample.value for sample in results.samples[not_read, 24]] == [2]
 
 
-@pytest.mark.parametrize("unseen", [lambda: scrape(CLOUDWATCH_FAILS), lambda: DEAD], ids=["failed read", "dead"])
-def test_a_scrape_between_two_rules_does_not_end_an_alert(tmp_path, unseen):
-    series = exporter([scrape(FAULTS["node-down"])] * 2 + [unseen()] * 2 + [scrape()], step=2)
-    series = {name: values.replace(" ", " _ ") for name, values in series.items()}  # a scrape every two minutes
+@pytest.fixture(scope="module")
+def scrapes_every_two_minutes():
+    """A failed HSM is unseen from minute 4, seen again from minute 8, and cured in minute 10."""
+    seen = scrape(FAULTS["node-down"])
+    series = {}
+    for name, unseen in {"failed read": scrape(CLOUDWATCH_FAILS), "dead": DEAD}.items():
+        series |= exporter([seen, seen, unseen, unseen, seen, scrape(), scrape()], name, step=2)
+    return {name: values.replace(" ", " _ ") for name, values in series.items()}
+
+
+@pytest.mark.parametrize("position", range(1, rules_file().count("- record:") + 1))
+def test_a_scrape_between_two_rules_does_not_end_an_alert(tmp_path, scrapes_every_two_minutes, position):
+    queries = [(FIRING, minute) for minute in (*range(2, 10), 12)]
+    results = replay(tmp_path, scrapes_every_two_minutes, queries, edit_rules=partial(scrape_before_rule, position))
+    for name in ("failed read", "dead"):
+        silent = [query[1] for query in queries if FAILED_HSM not in names_of(results.samples[query], instance=name)]
+        assert silent == [12]
+
+
+def test_a_fresh_prometheus_keeps_an_alert_whose_exporter_dies_at_once(tmp_path):
+    series = exporter([scrape(FAULTS["node-down"])] * 2 + [DEAD] * 8)
     queries = [(FIRING, minute) for minute in range(1, 10)]
-    results = replay(tmp_path, series, queries, records_last=True)
-    assert [minute for _, minute in queries if FAILED_HSM not in names_of(results.samples[FIRING, minute])] == [9]
+    results = replay(tmp_path, series, queries, edit_rules=in_fresh_prometheus)
+    assert all(FAILED_HSM in names_of(results.samples[query]) for query in queries)
+
+
+def test_an_alert_with_a_label_of_its_loader_is_kept(tmp_path):
+    def relabel(rules):
+        return rules.replace("    severity: critical\n", "    severity: page\n          team: keys\n")
+
+    series = exporter([scrape(FAULTS["node-down"])] * 2 + [DEAD] * 8)
+    results = replay(tmp_path, series, [(FIRING, 9)], edit_rules=relabel)
+    assert names_of(results.samples[FIRING, 9], team="keys") == {FAILED_HSM}
+
+
+HANDOVER = 20
+"""The minute in which an alert's labels change."""
+LAST_MINUTE = 45
+
+
+def renamed(text):
+    return text.replace('name="lab"', 'name="orders"')
+
+
+def taken_over(before, after):
+    """The exporter of a probe dies, and another one gets its target."""
+    labels = {"job": "hsmctl", "instance": f"prod/eu-central-1/{CLUSTER}"}
+    first = target([*before[:-2], DEAD, DEAD, *[REMOVED] * len(after)], exporter="mon1:9555", **labels)
+    return first | target([REMOVED] * len(before) + after, exporter="mon2:9555", **labels)
+
+
+def moved(before, after):
+    """Prometheus gets the target of another exporter instead, which has to start first."""
+    later = [*[REMOVED] * len(before), scrape_after_restart(), *after[1:]]
+    return exporter([*before, *[REMOVED] * len(after)]) | exporter(later, "mon2:9555")
+
+
+HANDOVERS = {
+    "takeover": taken_over,
+    "other target": moved,
+    "renaming": lambda before, after: exporter([*before, *map(renamed, after)]),
+}
+
+
+def alerts_by_minute(tmp_path, series, name):
+    query = f'ALERTS{{alertname="{name}",alertstate="firing"}}'
+    results = replay(tmp_path, series, [(query, minute) for minute in range(HANDOVER - 1, LAST_MINUTE)])
+    return [len(results.samples[query, minute]) for minute in range(HANDOVER - 1, LAST_MINUTE)]
+
+
+@pytest.mark.parametrize("handover", HANDOVERS)
+@pytest.mark.parametrize("name", [FAILED_HSM, "CloudHsmNotInSync", "CloudHsmUnknown", "HsmctlSyncCheckStopped"])
+def test_an_alert_fires_until_its_successor_does(tmp_path, handover, name):
+    seen = scrape(*SITUATIONS[name].causes)
+    series = HANDOVERS[handover]([seen] * HANDOVER, [seen] * (LAST_MINUTE - HANDOVER))
+    counts = alerts_by_minute(tmp_path, series, name)
+    assert min(counts) == counts[0] > 0
+    assert counts[-1] == counts[0]
+
+
+@pytest.mark.parametrize("handover", HANDOVERS)
+def test_a_cure_before_the_successor_fires_ends_the_old_alert(tmp_path, handover):
+    seen = scrape(*SITUATIONS["CloudHsmNotInSync"].causes)
+    series = HANDOVERS[handover]([seen] * HANDOVER, [seen] * 6 + [scrape(check_keys)] * 19)
+    assert alerts_by_minute(tmp_path, series, "CloudHsmNotInSync") == [1] * 7 + [0] * 19
+
+
+@pytest.mark.parametrize("handover", ["takeover", "other target"])
+def test_a_missing_key_is_not_resolved_by_an_exporter_that_has_not_listed_the_keys(tmp_path, handover):
+    seen = scrape(FAULTS["key-missing"], check_keys)
+    series = HANDOVERS[handover]([seen] * HANDOVER, [scrape()] * 8 + [seen] * 17)
+    assert min(alerts_by_minute(tmp_path, series, "CloudHsmKeyMissing")) == 1
+
+
+def test_an_exporter_that_never_lists_the_keys_keeps_the_old_alert_until_its_own_fires(tmp_path):
+    series = taken_over([scrape(FAULTS["key-missing"], check_keys)] * HANDOVER, [scrape()] * 25)
+    results = replay(tmp_path, series, [(FIRING, HANDOVER + 12), (FIRING, HANDOVER + 16)])
+    assert names_of(results.samples[FIRING, HANDOVER + 12]) == {"CloudHsmKeyMissing"}
+    assert names_of(results.samples[FIRING, HANDOVER + 16]) == {"HsmctlSyncCheckStopped"}
+
+
+def test_a_cure_is_not_delayed_by_another_exporter_of_the_cluster(tmp_path):
+    blocked = scrape(FAULTS["net-route"])
+    series = exporter([blocked] * 7 + [scrape()]) | exporter([REMOVED] * 6 + [blocked] * 2, "mon2:9555")
+    results = replay(tmp_path, series, [(FIRING, 6), (FIRING, 7)])
+    assert names_of(results.samples[FIRING, 6]) == {"CloudHsmClientBlocked"}
+    assert results.samples[FIRING, 7] == []
+
+
+def test_a_label_cluster_of_the_target_does_not_make_a_deleted_cluster_unread(tmp_path):
+    scrapes = [scrape(check_keys), *[probe_of(delete_cluster)] * 12]
+    series = target(scrapes, job="hsmctl", instance="mon1:9555", cluster="eks-prod")
+    assert "HsmctlNotRead" not in names_of(replay(tmp_path, series, [(FIRING, 12)]).samples[FIRING, 12])
+
+
+def test_the_released_series_of_kept_alerts_says_since_when(tmp_path):
+    query = "hsmctl:alert:unseen_time_seconds", 4
+    results = replay(tmp_path, exporter([scrape(check_keys, FAULTS["node-down"])] * 3 + [DEAD] * 2), [query])
+    assert {sample.value for sample in results.samples[query] if sample.labels["alertname"] == FAILED_HSM} == {180}
 
 
 def test_a_failed_job_pages_until_one_passes(tmp_path):
@@ -349,6 +465,7 @@ def board(tmp_path_factory):
     healthy = scrape(check_keys)
     states = {
         "nothing": REMOVED,
+        "never checked": scrape(),
         "healthy": healthy,
         "dead": DEAD,
         "throttled": scrape(AWS_FAILS),
@@ -372,6 +489,7 @@ def board(tmp_path_factory):
     ("state", "verdict", "numbers"),
     [
         ("nothing", 2, set()),
+        ("never checked", 2, {"Clusters unknown"}),
         ("healthy", 0, {"Clusters ok"}),
         ("dead", 2, {"Clusters unknown", "Clusters silent", "Exporters down"}),
         ("throttled", 2, {"Clusters unknown", "Clusters silent", "Not read"}),

@@ -1,5 +1,6 @@
 """The exporter's manifest for Kubernetes fits together, and stands beside the CronJob's."""
 
+import re
 import subprocess
 
 import pytest
@@ -9,6 +10,9 @@ from support.lab.live_lab import until
 from support.world import World
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.manual_pages import manual_text
+from hsmctl.base.settings.loader import read
+from hsmctl.status.commands.exporter_home import POD_NAMESPACE
 
 
 def resources(verb, *options):
@@ -36,6 +40,27 @@ def test_the_resources_of_the_prometheus_operator_are_printed_on_request(exporte
     assert [*plain] == ["ServiceAccount", "PersistentVolumeClaim", "Deployment", "Service"]
     assert [*exporter] == [*plain, "ServiceMonitor", "PrometheusRule"]
     assert exporter["PrometheusRule"]["spec"] == yaml.safe_load(hsmctl(World(), "metrics", "rules").out)
+
+
+def test_the_labels_of_a_target_do_not_displace_those_of_the_exporter(exporter):
+    (endpoint,) = exporter["ServiceMonitor"]["spec"]["endpoints"]
+    assert endpoint["honorLabels"] is True
+
+
+def test_every_alert_links_to_the_given_runbook():
+    printed = resources("deployment", "--prometheus-operator", "--runbook", "https://wiki/hsm")
+    alerts = [rule for rule in printed["PrometheusRule"]["spec"]["groups"][0]["rules"] if "alert" in rule]
+    assert all(rule["annotations"]["runbook_url"] == f"https://wiki/hsm#{rule['alert'].lower()}" for rule in alerts)
+
+
+@pytest.mark.parametrize("options", ["--runbook https://wiki/hsm", "--prometheus-operator --runbook wiki"])
+def test_a_runbook_that_would_not_be_used_is_refused(options):
+    assert hsmctl(World(), "metrics", "deployment", *options.split()).code == ExitCode.USAGE
+
+
+def test_a_pod_knows_its_namespace(pods):
+    (container,) = pods["exporter"]["spec"]["containers"]
+    assert POD_NAMESPACE in [variable["name"] for variable in container["env"]]
 
 
 def test_one_pod_is_recreated(exporter):
@@ -76,6 +101,39 @@ def test_the_exporter_accepts_its_arguments_and_reads_every_cluster(pods):
     assert "--probe-only" not in container["args"]
     ran = hsmctl(World(), *container["args"][2:], "--listen", "127.0.0.1:0", "--count", "1")
     assert ran.code == ExitCode.OK
+
+
+@pytest.fixture(scope="module")
+def secret(tmp_path_factory):
+    """The folder with the files that the manual's commands put into the Secret."""
+    folder = tmp_path_factory.mktemp("laptop")
+    (folder / "secret").mkdir()
+    (folder / "password").write_text("correct horse")
+    (folder / "ssh-key").write_text("a private key")
+    stand_ins = """
+        hsmctl() { :; }
+        ssh-keygen() { echo "$2 ssh-ed25519 AAAA"; }
+        kubectl() { for word in "$@"; do [ ! -f "$word" ] || install -m 600 "$word" secret; done; }
+    """
+    blocks = re.findall(r"(?s)```sh\n(.*?)```", manual_text("prometheus"))
+    subprocess.run(["bash", "-ec", "\n".join([stand_ins, *blocks])], cwd=folder, check=True)
+    return folder / "secret"
+
+
+def test_the_manual_gives_the_exporter_the_shared_state(secret):
+    assert read(secret / "config.toml")["prod"].state
+
+
+def test_the_manual_gives_the_exporter_the_files_that_its_settings_name(secret):
+    context = read(secret / "config.toml")["prod"]
+    assert context.password.file.is_file()
+    (key_file,) = re.findall(r"IdentityFile /etc/hsmctl/(\S+)", context.ssh_config.read_text())
+    assert (secret / key_file).is_file()
+
+
+def test_the_manual_gives_the_exporter_the_key_of_its_host(secret):
+    (client,) = read(secret / "config.toml")["prod"].clients
+    assert (secret / "known_hosts").read_text().split()[0] == client.host.partition("@")[2]
 
 
 @pytest.mark.extended

@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,8 @@ from hsmctl import status
 from hsmctl.base.errors import Denied, ExitCode
 from hsmctl.base.manual_pages import manual_text
 from hsmctl.status.rules.alerts import FINDING_ALERTS
-from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.rules_file import rules_file
 
 
 def test_every_topic_has_an_alert_and_every_alert_a_runbook():
@@ -23,6 +25,39 @@ def test_every_topic_has_an_alert_and_every_alert_a_runbook():
     rules = hsmctl(World(), "metrics", "rules", "--runbook", "https://wiki/hsm").out
     headings = re.findall(r"## (\w+)", manual_text("runbook").lower())
     assert {*re.findall(r"https://wiki/hsm#(\w+)", rules)} == {*headings}
+
+
+def test_no_alert_links_to_the_readers_own_machine():
+    assert "127.0.0.1" not in hsmctl(World(), "metrics", "rules").out
+
+
+def test_the_rules_begin_with_ten_lines_on_how_they_work():
+    header, _ = hsmctl(World(), "metrics", "rules").out.split("groups:\n")
+    assert [line[0] for line in header.splitlines()] == ["#"] * 10
+
+
+def test_each_recording_and_each_kind_of_alert_has_a_comment():
+    rules = hsmctl(World(), "metrics", "rules").out
+    assert len(re.findall(r"(?m)^ +# \w.*\n +- record:", rules)) == rules.count("- record:")
+    assert {*re.findall(r"(?m)^ +# \w.*\n +- alert: (\w+)", rules)} == {*re.findall(r"- alert: (\w+)", rules)}
+
+
+def test_the_released_series_are_still_recorded():
+    released = "place:scrape_time_seconds place:monitored place:emptied problem:seen_time_seconds"
+    released += " alert:unseen_time_seconds cluster:silent cluster:level hsm:level"
+    assert {*released.split()} <= {*re.findall(r"record: hsmctl:(\S+)", hsmctl(World(), "metrics", "rules").out)}
+
+
+@pytest.mark.parametrize("earlier", [rules_file(), "groups:\n  - name: hsmctl\n    rules:\n"], ids=["now", "0.8.0"])
+def test_printed_rules_are_replaced(tmp_path, earlier):
+    (tmp_path / "rules.yml").write_text(earlier)
+    assert hsmctl(World(), "metrics", "rules", "--out", str(tmp_path / "rules.yml")).code == ExitCode.OK
+
+
+def test_a_finding_has_at_most_one_alert():
+    for topic, severity, cause in product(StatusTopic, StatusSeverity, Cause):
+        finding = Problem(topic=topic, severity=severity, cause=cause, brief="", says="")
+        assert sum(alert.matches(finding) for alert in FINDING_ALERTS) <= 1, finding
 
 
 @pytest.mark.parametrize("verb", ["rules", "dashboard"])

@@ -23,7 +23,7 @@ from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.state.rules.past_check import Cell
-from hsmctl.status.rules.alerts import FINDING_ALERTS, rules_file
+from hsmctl.status.rules.alerts import FINDING_ALERTS
 from hsmctl.status.rules.client_findings import has_reached_all, judge_probes, judge_reach
 from hsmctl.status.rules.cluster_findings import judge_hsms, judge_state
 from hsmctl.status.rules.comparison_problems import comparison_problems
@@ -40,6 +40,7 @@ from hsmctl.status.rules.metrics import (
 )
 from hsmctl.status.rules.problem import Cause, Measurement, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.region_problems import unread_region_problem
+from hsmctl.status.rules.rules_file import rules_file
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.rules.sync_findings import judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -264,5 +265,5 @@ def test_a_region_is_shared_with_a_file_that_has_its_own_label():
 def test_an_alert_needs_its_topic_and_its_severity():
     warning = replace(PROBLEM, topic=StatusTopic.HSM, severity=StatusSeverity.WARNING)
     (alert,) = [alert for alert in FINDING_ALERTS if alert.matches(warning)]
-    assert '{topic=~"hsm|zones"} == 1' in alert.expression(StatusSeverity.WARNING)
-    assert "severity: critical" in rules_file("")
+    assert '{topic=~"hsm|zones",severity="warning"}' in alert.expression(StatusSeverity.WARNING)
+    assert "severity: critical" in rules_file()

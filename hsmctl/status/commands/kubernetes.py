@@ -22,9 +22,9 @@ from hsmctl.base.settings.loader import load, selected_context
 from hsmctl.cli.parameters import Completed
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
-from hsmctl.status.commands.monitoring_files import OUT, show_file
+from hsmctl.status.commands.monitoring_files import OUT, RUNBOOK, check_runbook, show_file
 from hsmctl.status.commands.systemd_units import context_words
-from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
+from hsmctl.status.rules.rules_file import rules_file
 
 _ACCOUNT_AND_CLAIM = """\
 # Give this service account a role with `hsmctl iam policy viewer`. If it exists, leave it out to keep its annotations.
@@ -72,6 +72,7 @@ spec:
       args: {arguments}
       env:
         - {{name: HSMCTL_STATE_HOME, value: /var/lib/hsmctl/state}}
+        - {{name: POD_NAMESPACE, valueFrom: {{fieldRef: {{fieldPath: metadata.namespace}}}}}}
       resources:
         requests: {{cpu: 100m, memory: 256Mi}}
       securityContext:
@@ -143,6 +144,8 @@ spec:
     - port: metrics
       path: /metrics
       interval: 30s
+      # Otherwise a target's label, such as cluster or service, would displace that of hsmctl.
+      honorLabels: true
       # A label that changed with the pod would end each alert and start another.
       relabelings:
         - {{action: replace, targetLabel: job, replacement: {name}}}
@@ -246,14 +249,24 @@ class _Workload:
 @_IMAGE
 @_STORAGE_CLASS
 @click.option("--prometheus-operator", is_flag=True, help="Add a ServiceMonitor and a PrometheusRule.")
+@RUNBOOK
 @OUT
 def print_deployment(
-    session: Session, image: str, storage_class: str | None, out: Path | None, *, prometheus_operator: bool
+    session: Session,
+    image: str,
+    storage_class: str | None,
+    runbook: str | None,
+    out: Path | None,
+    *,
+    prometheus_operator: bool,
 ) -> int:
     """Print a Kubernetes Deployment of the exporter, with its Service and volume.
 
     It uses the context, profile and region given here, and checks the keys of every cluster every five minutes.
     """
+    check_runbook(runbook)
+    if runbook and not prometheus_operator:
+        raise UsageError("--runbook", "only the alert rules link to it", "add --prometheus-operator")
     exporter = _Workload("exporter", _selection(session))
     script = f"{_COPY_FILES} || exit; {_FOLLOW_FILES} & {_START}"
     text = _DEPLOYMENT.format(
@@ -263,7 +276,7 @@ def print_deployment(
         pod=indent(exporter.pod(image, script, [*exporter.selection, *_SERVE], "Always"), " " * 4),
     )
     if prometheus_operator:
-        rules = indent(rules_file(OWN_RUNBOOK), "  ")
+        rules = indent(rules_file(runbook), "  ")
         text += _OPERATOR_RESOURCES.format(
             name=exporter.name, metadata=exporter.metadata, labels=exporter.labels, rules=rules
         )

@@ -39,6 +39,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Page, View
+from hsmctl.status.commands.exporter_home import exporter_home
 from hsmctl.status.commands.json_logs import log_as_json
 from hsmctl.status.commands.kubernetes import print_cronjob, print_deployment
 from hsmctl.status.commands.monitoring_files import print_container, print_dashboard, print_rules
@@ -408,10 +409,12 @@ def _build_collector(
     count_request: Callable[[RequestQuota], None] | None = None,
 ) -> MetricsCollector:
     connection = session.connection
+    exported = [session.connection_to(name) for name in split_names(contexts)] or [connection]
     return MetricsCollector(
         clock=connection.clock,
         regions=region_readers(session, regions, contexts, options, clusters=clusters, count_request=count_request),
         reads_clusters=clusters,
+        home=exporter_home(session.environ, (other.context for other in exported)),
         logs=logs,
         environment=connection.context.environment,
         context=connection.context.name,

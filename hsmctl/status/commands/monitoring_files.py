@@ -24,11 +24,11 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.time_options import Seconds
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
-from hsmctl.status.rules.alerts import OWN_RUNBOOK, rules_file
 from hsmctl.status.rules.cloudwatch import LARGEST_DIRECT_TEMPLATE, MOST_CLUSTERS, alarm_template
 from hsmctl.status.rules.dashboard import dashboard
+from hsmctl.status.rules.rules_file import rules_file
 
-_RULES = rb"groups:\s+- name: hsmctl\s"
+_RULES = rb"groups:\s+- name: hsmctl\s|# Prometheus rules for hsmctl"
 _DASHBOARD = rb'\{\s*"uid": "hsmctl"'
 _TARGETS = rb'\[\s*(\]\s*\Z|\{\s*"targets":.*"/probe")'
 _MANIFEST = rb"# A Kubernetes (CronJob|Deployment) for hsmctl"
@@ -38,6 +38,12 @@ _FILE = FileKind(
 )
 """The kind of output file. An existing file is replaced only if it begins like one that these commands write."""
 OUT = click.option("--out", metavar="FILE", type=OutputPath(_FILE, dir_okay=False), help="Write or replace this file.")
+RUNBOOK = click.option(
+    "--runbook",
+    cls=Rare,
+    metavar="URL",
+    help="URL of your copy of `hsmctl help runbook`. Default: the exporter's /runbook.",
+)
 _CONTAINER = """\
 # In a checkout of hsmctl: hsmctl metrics container | docker build --tag hsmctl --file - .
 FROM python:3.11-slim AS build
@@ -71,12 +77,7 @@ class MonitoringFile:
 
 
 @verb("rules", "hsmctl metrics rules", "hsmctl metrics rules --runbook https://wiki.example.com/hsm --out hsmctl.yml")
-@click.option(
-    "--runbook",
-    cls=Rare,
-    metavar="URL",
-    help="URL of your copy of `hsmctl help runbook`. Default: the exporter's /runbook.",
-)
+@RUNBOOK
 @click.option(
     "--sync-max-age",
     cls=Rare,
@@ -100,8 +101,7 @@ def print_rules(
 
     The alarms cover the clusters that you name, or all of the context.
     """
-    if runbook is not None and not _is_url_without_anchor(runbook):
-        raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
+    check_runbook(runbook)
     if sns_topic is not None:
         cluster_ids = _clusters_for_alarms(session, sns_topic, clusters)
         template = alarm_template(cluster_ids, sns_topic, sync_max_age, runbook or "hsmctl help runbook")
@@ -111,7 +111,7 @@ def print_rules(
         raise UsageError(
             "cannot choose clusters", "the rules for Prometheus cover every cluster", "add --sns-topic ARN"
         )
-    return show_file(session, rules_file(runbook or OWN_RUNBOOK, sync_max_age), out)
+    return show_file(session, rules_file(runbook, sync_max_age), out)
 
 
 def _template_warnings(text: str, out: Path | None) -> tuple[str, ...]:
@@ -174,8 +174,10 @@ def show_file(
     return session.show_local(FILE, MonitoringFile(text, str(out)), code=code, warnings=warnings)
 
 
-def _is_url_without_anchor(text: str) -> bool:
-    return bool(re.fullmatch(r"https?://[^\s#{}]+", text)) and text.isascii() and text.isprintable()
+def check_runbook(url: str | None) -> None:
+    """Raise UsageError if the value of --runbook is no URL to which an anchor can be added."""
+    if url is not None and not (re.fullmatch(r"https?://[^\s#{}]+", url) and url.isascii() and url.isprintable()):
+        raise UsageError("--runbook", "not a URL without an anchor", "--runbook https://wiki.example.com/hsm")
 
 
 def _lines(document: MonitoringFile, _: Page) -> list[str]:

@@ -22,6 +22,7 @@ from hsmctl.cli.parameters import ALL, Completed, Rare, split_names, timeout_opt
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.status.batch_reader import BatchReader
+from hsmctl.status.commands.exporter_home import exporter_home
 from hsmctl.status.commands.monitoring_files import OUT, show_file
 from hsmctl.status.io.known_clusters import KnownClusters
 from hsmctl.status.metrics import context_label
@@ -136,7 +137,8 @@ def build_probes(
         reader = partial(_paced_reader, session, place, options, pacing)
         known = KnownClusters(place) if keeps_targets else None
         regions.append(RegionCollector(labels, reader, clock, every, batch, log=logs.of(labels), known=known))
-    return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses)
+    home = exporter_home(session.environ, (place.context for place in places))
+    return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses, home=home)
 
 
 def exporter_addresses(text: str | None) -> tuple[str, ...]:

@@ -16,8 +16,10 @@ from hsmctl.status.rules.recordings import (
     CLUSTER_LEVEL,
     EMPTIED_PLACE,
     HSM_LEVEL,
-    PODLESS_EXPORTER,
+    PLACE,
+    PODLESS_JOB,
     PROBLEM,
+    SEEN_CONDITION,
     SILENT_CLUSTER,
     STALE_SECONDS,
     UNCHECKED,
@@ -45,13 +47,14 @@ _CLUSTER_LEVELS = f"({CLUSTER_LEVEL}{{{_CLUSTERS}}} or hsmctl_cluster_level{{{_C
 _SILENT = f"{SILENT_CLUSTER}{{{_CLUSTERS}}}"
 _PROBLEMS = f"{PROBLEM}{{{_CLUSTERS}}}"
 _PLACES_READ = (
-    f"({EMPTIED_PLACE}{{{_REGIONS}}} == 1 or hsmctl_probe_success{{{_REGIONS}}} or hsmctl_place_read{{{_REGIONS}}})"
+    f"({EMPTIED_PLACE}{{{_REGIONS}}} == 1"
+    f" or on {PLACE} (hsmctl_probe_success{{{_REGIONS}}} or hsmctl_place_read{{{_REGIONS}}}))"
 )
 """A place whose clusters were deleted counts as read."""
 _EXPORTERS_UP = (
     'min by (exporter) (up{job=~"hsmctl.*",exporter!=""}'
     ' or label_replace(up{job=~"hsmctl.*",exporter=""}, "exporter", "$1", "instance", "(.+)")'
-    f' or label_replace({PODLESS_EXPORTER}, "exporter", "$1", "job", "(.+)"))'
+    f' or label_replace({PODLESS_JOB}, "exporter", "$1", "job", "(.+)"))'
 )
 _DATA_AGE = "time() - min(hsmctl_collection_time_seconds)"
 _UNSEEN = f"{_PLACES_READ} == 0 or {_EXPORTERS_UP} == 0 or {_DATA_AGE} > {STALE_SECONDS}"
@@ -209,7 +212,7 @@ def _problem_table() -> _Json:
     """Return the table of problems. It is never empty, but says that there are none, or that nothing is known."""
     unseen = f'label_replace({_PROBLEMS} unless hsmctl_problem_info, "what", "Not seen now: $1", "what", "(.*)")'
     down = f'label_replace({_EXPORTERS_UP} == 0, "what", "The exporter $1 does not answer", "exporter", "(.*)")'
-    unchecked = f"ALERTS{{{_CLUSTERS},{UNCHECKED}}}"
+    unchecked = f'{SEEN_CONDITION}{{{_CLUSTERS},cause="{UNCHECKED}"}}'
     rows = (
         f"hsmctl_problem_info{{{_CLUSTERS}}}",
         unseen,

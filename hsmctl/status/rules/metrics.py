@@ -10,7 +10,7 @@ mistaken for zero.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from operator import attrgetter
 
@@ -22,7 +22,7 @@ from hsmctl.status.rules.certificate_findings import known_certificates, unread_
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.key_check import keys_listed_at
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
-from hsmctl.status.rules.problem_words import what_is_wrong, what_to_do
+from hsmctl.status.rules.problem_words import ExporterHome, what_is_at_stake, what_is_wrong, what_to_do
 from hsmctl.status.rules.sources import source_of
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.status.rules.unfinished import UnfinishedWork, WorkState, blind_spots_of_work
@@ -75,6 +75,7 @@ class RegionMetrics:
     """Whether a collection got its answer, even if that is that all clusters are gone; None for a probe."""
     unfinished: Sequence[UnfinishedWork] = ()
     """The unfinished work that none of these clusters shows."""
+    home: ExporterHome = field(default_factory=ExporterHome)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -311,16 +312,18 @@ def _findings_and_work(regions: Sequence[RegionMetrics]) -> Iterator[tuple[dict[
 
 
 def _problem_info_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
-    for labels, problem in _findings_and_work(regions):
-        if problem.severity not in (StatusSeverity.OK, StatusSeverity.PENDING):
+    for region in regions:
+        for labels, problem in _findings_and_work((region,)):
+            if problem.severity in (StatusSeverity.OK, StatusSeverity.PENDING):
+                continue
             problem_labels = {
                 "topic": str(problem.topic),
                 "about": problem.about,
                 "cause": str(problem.cause),
                 "level": str(problem.severity),
                 "source": source_of(problem),
-                "what": what_is_wrong(problem),
-                "next": what_to_do(problem, labels),
+                "what": what_is_at_stake(problem),
+                "next": what_to_do(problem, labels, region.home),
             }
             yield {**labels, **problem_labels}, 1
 

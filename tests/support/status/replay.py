@@ -12,7 +12,7 @@ import shutil
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -51,7 +51,7 @@ def promtool() -> str:
 
 
 def target(scrapes: Sequence[str], step: int = 1, **labels: str) -> dict[str, str]:
-    """The series that Prometheus stores for one scrape in each step of minutes, with `up`.
+    """The series that Prometheus stores for one scrape in each step of minutes, with `up` and `honor_labels`.
 
     promtool's time begins in 1970, so each time in a scrape is moved to keep its age.
     """
@@ -62,7 +62,7 @@ def target(scrapes: Sequence[str], step: int = 1, **labels: str) -> dict[str, st
             values[_series("up", labels)][position] = float(scrape != DEAD)
         for sample in parsed.get(scrape, ()):
             shift = 60 * step * position - NOW.timestamp() if sample.name.endswith("_time_seconds") else 0
-            values[_series(sample.name, {**sample.labels, **labels})][position] = sample.value + shift
+            values[_series(sample.name, {**labels, **sample.labels})][position] = sample.value + shift
     return {
         name: " ".join(_value_at(row, position) for position in range(len(scrapes))) for name, row in values.items()
     }
@@ -83,6 +83,17 @@ def _value_at(row: Mapping[int, float], position: int) -> str:
     return "stale" if position - 1 in row else "_"
 
 
+def scrape_before_rule(position: int, rules: str) -> str:
+    """Move the rules before this position to the end, so that the others see each scrape first."""
+    head, *entries = re.split(r"(?m)^(?=      - (?:record|alert): )", rules)
+    return "".join((head, *entries[position:], *entries[:position]))
+
+
+def in_fresh_prometheus(rules: str) -> str:
+    """Hide `ALERTS` from the first three evaluations. Prometheus writes it only from the third, unlike promtool."""
+    return re.sub(r"ALERTS\{[^}]*\}", r"(\g<0> and on () vector(time()) > 120)", rules)
+
+
 def replay(
     folder: Path,
     series: Mapping[str, str],
@@ -90,16 +101,10 @@ def replay(
     alerts: Iterable[tuple[str, int]] = (),
     step: int = 1,
     *,
-    records_last: bool = False,
+    edit_rules: Callable[[str], str] = str,
 ) -> Results:
-    """Evaluate the rules in each step of minutes, and these queries and alerts at their minutes.
-
-    With `records_last`, the alerts see each scrape before the recording rules do, as if it was stored between them.
-    """
-    rules = hsmctl(World(), "metrics", "rules").out
-    if records_last:
-        records = rules[rules.index("      - record:") : rules.index("      - alert:")]
-        rules = rules.replace(records, "") + records
+    """Evaluate the rules in each step of minutes, and these queries and alerts at their minutes."""
+    rules = edit_rules(hsmctl(World(), "metrics", "rules").out)
     (folder / "rules.yml").write_text(rules)
     queries = list(queries)
     test = {
