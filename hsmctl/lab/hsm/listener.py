@@ -62,6 +62,8 @@ class HsmListener:
         """Whether clients are blocked by a reset, because the kernel cannot drop their packets."""
         self._blocked_hosts: Sequence[str] = ()
         """The client hosts to reset while others may connect; the kernel cannot tell their packets apart."""
+        self._is_behind_proxy = False
+        """Whether a proxy answers clients with its own certificate, which the customer CA has not issued."""
         self._listening: socket.socket | None = None
         self._connections_without_mtls: set[nested_tls.Stream] = set()
         """Connections without a client certificate, except those of the lab itself."""
@@ -84,7 +86,8 @@ class HsmListener:
         their connections are reset.
         """
         folder = self._node.folder
-        certificate = folder.foreign_certificate if folder.foreign_certificate.exists() else folder.outer_certificate
+        self._is_behind_proxy = folder.foreign_certificate.exists()
+        certificate = folder.foreign_certificate if self._is_behind_proxy else folder.outer_certificate
         self._outer = _tls_context(certificate)
         self._outer.load_verify_locations(certificate)
         self._outer.verify_mode = ssl.CERT_OPTIONAL
@@ -161,7 +164,8 @@ class HsmListener:
                 if not from_lab and self._is_blocked(connection):
                     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
                     return
-                inner = self._inner_for_lab if from_lab else self._inner
+                inner_for_clients = self._outer if self._is_behind_proxy else self._inner
+                inner = self._inner_for_lab if from_lab else inner_for_clients
                 with closing(nested_tls.accept(connection, self._outer, inner, _HANDSHAKE_SECONDS)) as stream:
                     self._serve(stream, from_lab=from_lab)
             except (OSError, Malformed, Refused):

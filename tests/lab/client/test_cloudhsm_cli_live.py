@@ -126,6 +126,15 @@ def test_an_interactive_session_continues_after_creating_users(host: EmulatedHos
     assert '"username": "two"' in done.stdout.rpartition("aws-cloudhsm > ")[0].rpartition("aws-cloudhsm > ")[2]
 
 
+def test_a_proxy_with_its_own_certificate_cuts_off_the_hsm(host: EmulatedHost) -> None:
+    (hsm,) = host.lab.hsms()
+    fault = host.lab.program.inject(LabFault(name="net-certificate", hsm=hsm.hsm_id), None)
+    refused = host.program("cloudhsm-cli", "cluster", "hsm-info")
+    host.lab.program.clear(fault.fault_id)
+    assert "HSM is disconnected" in refused.stderr
+    assert len(host.run("cluster", "hsm-info", env={})["hsms"]) == 1
+
+
 def test_a_new_hsm_misses_changes_made_before_the_client_has_learned_of_it(host: EmulatedHost) -> None:
     host.program("configure-pkcs11", "-a", host.lab.hsms()[0].address)
     host.lab.add("us-east-1b")

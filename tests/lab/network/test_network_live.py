@@ -171,7 +171,7 @@ def test_a_zone_that_is_detached_is_silent_to_clients_and_open_to_the_lab(tgw: N
     assert tgw.probed() == WELL
 
 
-def test_another_certificate_at_a_port_is_seen_by_the_probe_alone(tgw: NetLab) -> None:
+def test_another_certificate_at_a_port_is_seen_by_the_probe_but_not_by_the_analysis(tgw: NetLab) -> None:
     (hsm,) = (hsm for hsm in tgw.live.hsms() if hsm.zone == ZONES[0])
     fault = tgw.inject("net-certificate", ZONES[0])
     assert {verdict for verdict, _ in tgw.explained().values()} == {NetVerdict.REACHABLE}
