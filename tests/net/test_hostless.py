@@ -121,6 +121,12 @@ def test_pods_that_leave_through_a_working_node_get_no_fix(source):
     assert [finding for finding in pair.findings if finding.steps or "The fix" in finding.sentence] == []
 
 
+def test_a_range_of_pods_is_still_checked_outside_their_vpc():
+    document = with_pods()
+    row(document, "Subnets", "subnet-spare")["VpcId"] = "vpc-h"
+    assert None in doubts(check(document, "10.1.12.0/23"))
+
+
 def test_pods_whose_node_is_blocked_get_the_fix_for_the_node():
     document = with_pods()
     admit_only(document, cidrs=["10.1.12.0/24"])

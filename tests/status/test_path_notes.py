@@ -9,13 +9,18 @@ from support.healthy.shapes import SHAPES
 from support.healthy.workers import WORKERS, block_workers, start_worker
 from support.net.connectivity import row
 from support.net.network_rows import ANYWHERE, entry
+from support.world import CLUSTER, NOW
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.evidence import Ok
 from hsmctl.base.marks import Mark
+from hsmctl.host.rules.probe import ProbeAnswer, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.aws_query import NetworkKind
+from hsmctl.net.rules.past_probe import probes_to_store
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_verdict import area_marks
 from hsmctl.screens.views.overview.panels import client_rows
+from hsmctl.state.remember import store
 
 BRIEFS = {"firewall": "firewall", "group-at-zero": "no hosts", "eks-with-leak": "pod address"}
 
@@ -123,6 +128,15 @@ def test_a_route_to_an_unknown_kind_of_target_is_a_problem(firewall):
     for route in network_row(firewall, "RouteTables", "rtb-workers")["Routes"][2:]:
         route["GatewayId"] = "new-1"
     assert finding_of_workers(firewall)["cause"] == "path"
+
+
+def test_a_failed_probe_through_a_firewall_is_a_problem(firewall):
+    hsm, *_ = firewall.cluster.hsms
+    target = ProbeTarget(hsm.hsm_id, hsm.address, 2223)
+    outcome = Ok(ProbeResult(target=target, answer=ProbeAnswer.TIMED_OUT))
+    observations = probes_to_store([(ProbePair("workers", target), outcome)], [], NOW)
+    store(firewall.history, CLUSTER, list(observations))
+    assert firewall.run("status").code == ExitCode.NO
 
 
 def test_a_group_that_does_not_exist_is_a_problem(idle):

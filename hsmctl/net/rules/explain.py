@@ -139,7 +139,7 @@ class _PairCheck:
 
         In each part, the known interfaces are checked; if it has none, its first address stands for all. Parts that lie
         in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others. So are the empty
-        parts of a range that only pods use, because a pod there would have its node's address too.
+        subnets of a range that only pods use, because a pod there would have its node's address too.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
@@ -149,13 +149,13 @@ class _PairCheck:
         candidates = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
         by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
         all_members = [member for members in by_part.values() for member in members]
-        has_only_pods = bool(all_members) and all(map(self._is_pod, all_members))
+        pod_vpc_ids = {member.vpc_id for member in all_members} if all(map(self._is_pod, all_members)) else set()
         vacancy = Invisible.UNUSED_PART if all_members else Invisible.NO_HOSTS
         results: dict[Cidr, tuple[PairResult, ...]] = {}
         for part, members in by_part.items():
             if members:
                 results |= self._check_members(members)
-            elif not has_only_pods:
+            elif pod_vpc_ids.isdisjoint(subnet.vpc_id for subnet in self._snapshot.subnets_at(part.address)):
                 results[part] = self._check_empty_part(part, vacancy)
         return self._with_bystanders(self._merge_results(results), all_members)
 

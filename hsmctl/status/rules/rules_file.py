@@ -108,7 +108,7 @@ def _finding_lines(alert: FindingAlert, runbook: str | None) -> Iterator[str]:
     yield f"    summary: {json.dumps(alert.summary_template)}"
     if alert is FINDING_ALERTS[0]:
         yield "    # All alerts about clusters share this text. It looks up the problem's words, which are no labels of"
-        yield "    # the alert, because other words would then make it another alert."
+        yield "    # the alert, because other words would then make it another alert. It must stand before its uses."
         yield "    description: &problem >-"
         yield indent(FINDING_DESCRIPTION, " " * 6)
     else:
