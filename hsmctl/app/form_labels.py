@@ -107,6 +107,7 @@ _TITLES: Mapping[str, str] = {
     "sync hold list": "Clusters on hold",
     "sync dismiss": "Dismiss problem",
     "sync hold release": "Release the hold",
+    "hsm wait": "Wait for the HSMs",
     "sync hold set": "Put the cluster on hold",
     "sync repair": "Repair key",
     "sync report": "Summary of sync checks",

@@ -296,10 +296,10 @@ class BaseScreen(DataScreen):
         from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
 
         problem = self.problem
-        action = fix_action(self.selected_fix)
-        if action is None and problem and self.selected_fix == problem.next_step:
+        action = None
+        if problem and self.selected_fix == problem.next_step:  # the problem's line labels the key by this
             action = problem_action(problem)
-        if action:
+        if action := action or fix_action(self.selected_fix):
             await open_fix(self, self.runner, action)
         elif problem and (problem.mark is Mark.PENDING or problem.remedy.steps) and not problem.next_step.command:
             self.notify(problem.next_step.says or "There is nothing to do but wait", markup=False)

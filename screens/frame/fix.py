@@ -48,6 +48,8 @@ _TITLES: Mapping[str, str] = {
     "lab up": "Start the lab",
 }
 """The label next to `f`, for the shell commands that the UI carries out without a form."""
+_COPY = "Copy the command"
+_SHOW = "Show the step"
 _SCREENS = {"hsm list": commands.CLUSTER, "timeline": commands.TIMELINE, "cluster init": commands.INITIALIZATION}
 """The screens that take the place of shell commands without options."""
 _BLOCKED_WHILE_RUNNING = ("hsm ", "client ")
@@ -81,10 +83,10 @@ def fix_action(fix: Fix) -> FixAction | None:
         says = ""
     suggested = parts_of(text)[0]
     if not isinstance(suggested, Command):
-        return FixAction("Copy the command", copied=text, says=says)
+        return FixAction(_COPY, copied=text, says=says)
     action = _command_action(suggested, fix.title)
     if suggested.verb != SET and not (fix.command or fix.says).startswith(text):
-        action = action._replace(title="Show the step", is_read_first=True)
+        action = action._replace(title=_SHOW, is_read_first=True)
     return action._replace(copied=text, says=says)
 
 
@@ -116,7 +118,7 @@ def _command_action(suggested: Command, title: str) -> FixAction:
 
 def step_action(fix: Fix) -> FixAction:
     """Return what `f` does with any fix. Plain text is copied whole, because it can be a command such as `chmod`."""
-    return fix_action(fix) or FixAction("Show the step", copied=str(fix), says=str(fix))
+    return fix_action(fix) or FixAction(_SHOW, copied=str(fix), says=str(fix))
 
 
 def problem_action(problem: Problem) -> FixAction | None:
@@ -125,6 +127,13 @@ def problem_action(problem: Problem) -> FixAction | None:
     # A repair is a checklist of several steps, and `due` is the one to take now.
     fix = repair.due.fix if repair else problem.next_step
     if action := fix_action(fix):
+        if (
+            repair
+            and repair.due.action is StepAction.REPAIR
+            and repair.due_command_is("sync check")
+            and repair.due.says
+        ):
+            return action._replace(says=repair.due.says, is_read_first=True)  # it is taken by hand, and then checked
         return action
     is_waiting = problem.mark is Mark.PENDING or (repair and repair.due.action is StepAction.WAIT)
     if fix and not is_waiting:
@@ -226,10 +235,11 @@ def _show_and_copy(
     lines: list[Spans] = [((capital(text), TextRole.PLAIN),) for text in (explanation, refusal) if text]
     if text_to_copy not in explanation:
         lines.append(((text_to_copy, TextRole.ACCENT),))
+    title = "Next step" if action.title in (_COPY, _SHOW) else f"Next step: {action.title}"
     if proceed:
-        screen.app.push_screen(StepWindow("Next step", lines, text_to_copy, proceed))
+        screen.app.push_screen(StepWindow(title, lines, text_to_copy, proceed))
     else:
-        screen.app.push_screen(TextWindow("Next step", lines, text_to_copy or explanation))
+        screen.app.push_screen(TextWindow(title, lines, text_to_copy or explanation))
     if text_to_copy:
         copy_text(screen.app, text_to_copy, shown_as="the step" if text_to_copy == explanation else "the command")
 

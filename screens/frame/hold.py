@@ -44,7 +44,7 @@ def ask_to_hold(screen: DataScreen, suggested_reason: str) -> None:
     if cluster is None:
         return
     effects = [((sentence, TextRole.PLAIN),) for sentence in _HOLD_EFFECTS]
-    window = ReasonWindow(f"Put {_cluster_title(cluster)} on hold", effects, "Hold", suggested_reason)
+    window = ReasonWindow(f"Block deletions: put {_cluster_title(cluster)} on hold", effects, "Hold", suggested_reason)
     screen.app.push_screen(window, partial(_put_hold, screen, cluster))
 
 

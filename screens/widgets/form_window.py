@@ -139,6 +139,8 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
             button_label = "Review plan"
         elif verb.lower() in (form.path[-1], "create"):
             button_label = verb
+        elif form.path[-1] == "save":
+            button_label = "Save"
         else:
             button_label = "Run"
         self._run_button = Button(button_label, id="apply", compact=True, variant="primary")

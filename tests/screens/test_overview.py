@@ -80,7 +80,7 @@ async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():
         await stage.press("left", "left")
         assert stage.app.screen.hsm_id == HSMS[0]
         await stage.pilot.press("f")
-        await stage.sees("Put lab on hold")
+        await stage.sees("Block deletions: put lab on hold")
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():
