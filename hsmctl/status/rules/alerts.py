@@ -337,7 +337,7 @@ absent(hsmctl_cluster_level) unless on () (
     ),
     MonitoringAlert(
         name="HsmctlCronJobFailed",
-        comment="A job of `hsmctl metrics cronjob` has failed after the last that passed. It needs kube-state-metrics.",
+        comment="A job of the printed CronJob has failed after the last that passed. It needs kube-state-metrics.",
         expression="""\
 max by (namespace, cronjob) (label_replace(
   kube_job_status_start_time{job_name=~"hsmctl-sync-check.*"}
