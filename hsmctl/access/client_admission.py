@@ -32,6 +32,7 @@ from hsmctl.change.rules.operation import Operation, OperationFailed, StepResult
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
+from hsmctl.cluster.host_problems import HostProblems
 from hsmctl.cluster.io.security_groups import AwsClusterGroups, revoke_command
 from hsmctl.cluster.rules.admission import (
     ClientOrigin,
@@ -43,6 +44,7 @@ from hsmctl.cluster.rules.admission import (
     is_wider_than_host,
     may_need_rule,
 )
+from hsmctl.cluster.rules.host_tests import retired_host
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientAspect
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
@@ -52,8 +54,6 @@ from hsmctl.net.explain import explain, load
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.finding import FindingCode, NetFinding
-from hsmctl.state.remember import remember_hosts
-from hsmctl.state.rules.observation import Subject, Topic
 
 _MAX_REPORTED_OBSTACLES = 3
 """The maximum number of network problems that are reported for one host."""
@@ -288,9 +288,7 @@ class ClientAdmissions(Service):
         for rule in revocable:
             if rule.peer in inputs.peers:
                 self.use(AwsClusterGroups).revoke(cluster, rule)
-        # Storing no sentence for a subject closes the problems that `status` shows for it.
-        gone = {Subject(topic, inputs.host): () for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
-        remember_hosts(self.connection.history, inputs.cluster, self.clock.now(), gone)
+        self.use(HostProblems).store(inputs.cluster, [retired_host(inputs.host)])
         return {"cluster_id": inputs.cluster, "kept": "; ".join(kept_rules.values())}
 
     def _connect(self, step: Step, _: StepResults) -> Wait[StepResults]:

@@ -2,18 +2,19 @@
 
 The plans in `client_setup.py` derive their steps from its findings.
 
-A check that includes the connection test stores its errors in the cluster's history, from which `status` reports them.
+A check that includes the connection test stores its results in the cluster's history, for `status`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from hsmctl.access.library_start import LibraryStarts, is_untried_start, untested_library
+from hsmctl.access.client_results import client_results
+from hsmctl.access.library_start import LibraryStarts, untested_library
 from hsmctl.access.mtls_policy import MtlsPolicies, certificate_paths
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import own_section
@@ -24,11 +25,12 @@ from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.cluster.certificate_notes import CertificateNotes
-from hsmctl.cluster.key_availability import KeyAvailability, has_single_hsm
+from hsmctl.cluster.host_problems import HostProblems
+from hsmctl.cluster.key_availability import availability_results, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.planned_changes import PlannedChanges
-from hsmctl.cluster.rules.client_addresses import outdated_addresses_message
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
+from hsmctl.cluster.rules.host_tests import retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.cluster.successors import HsmHandover, Successors
@@ -53,9 +55,7 @@ from hsmctl.host.rules.skipped_hosts import is_cut_short
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.remember import remember_hosts
 from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
-from hsmctl.state.rules.observation import StoredFinding, Subject, Topic
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.next_steps import unconnected_step
 from hsmctl.sync.rules.advice.situation import Situation
@@ -69,6 +69,12 @@ FIXED_BY_ADDRESSES = (ClientAspect.ADDRESSES, ClientAspect.PORT, ClientAspect.CO
 _ALL_UNHEALTHY = "AWS reports every HSM as unhealthy"
 BEFORE_TLS = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZE_IN_PROGRESS)
 """The cluster states in which no client can connect, because the cluster has no certificate yet."""
+
+
+class _Judgement(NamedTuple):
+    findings: tuple[ClientFinding, ...]
+    accepted: Collection[str] = ()
+    """The components whose client certificate, or lack of one, the cluster is known to accept."""
 
 
 class ClientChecks(Service):
@@ -106,7 +112,7 @@ class ClientChecks(Service):
         """
         began = self.clock.now()
         self.use(ExpectedClients).remember(state)
-        findings = self._collect_findings(cluster, state, connect_until)
+        findings, accepted = self._collect_findings(cluster, state, connect_until)
         findings = (*findings, *self._expiry_findings(cluster, state, findings))
         if any(map(may_be_planned, findings)) and (planned := self.use(PlannedChanges).find(cluster, began)):
             findings = with_planned_change(findings, state, cluster, planned)
@@ -117,8 +123,7 @@ class ClientChecks(Service):
             if handover.left_ids or handover.leaves_one_hsm:  # nothing is stored here either
                 return tuple(_excused_by(handover, finding) for finding in findings)
         if connect_until is not None:
-            self._store_problems(cluster, state.host, findings)
-            self.use(KeyAvailability).remember(cluster, [state])
+            self._store_results(cluster, state, findings, accepted)
         return findings
 
     def note_certificates(self, cluster: Cluster, state: ClientState) -> tuple[SeenCertificate, ...]:
@@ -184,7 +189,7 @@ class ClientChecks(Service):
         for cluster in self.account.clusters():
             is_listed = self.use(ExpectedClients).is_listed_for(cluster, state.host)
             if is_listed and (served := self.other_served_clusters(cluster, state)):
-                self._store_problems(cluster, state.host, [self._other_cluster_finding(cluster, state.host, served)])
+                self._store_results(cluster, state, [self._other_cluster_finding(cluster, state.host, served)], ())
 
     def unlist_command(self, cluster: Cluster, host: str) -> str:
         """Return the command that takes a host off a cluster's list in the context."""
@@ -205,72 +210,38 @@ class ClientChecks(Service):
         except Conflict:
             return None
 
-    def _store_problems(self, cluster: Cluster, host: str, findings: Sequence[ClientFinding]) -> None:
-        """Store a host's problems for `status`, which replaces those of the last check.
-
-        They are stored under two subjects, and an empty list closes a subject's earlier problems. `Topic.CLIENT` gets
-        the errors, except those about the key availability check, which is stored separately. `Topic.ADDRESSES` gets
-        the warning that cloudhsm-cli has outdated addresses, because users cannot be changed through such a host.
+    def _store_results(
+        self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], accepted: Collection[str]
+    ) -> None:
+        """Store the results of a host's tests for `status`.
 
         A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
         cluster, unless it is listed for this one.
-
-        What only the login cannot read is this machine's problem, and so is a test that was cut short. A failed
-        connection that the cluster explains is not stored. None of these closes an error of the host.
         """
-        client_subject = Subject(Topic.CLIENT, host)
-        addresses_subject = Subject(Topic.ADDRESSES, host)
-        errors = [finding for finding in findings if _is_setup_error(finding) and not finding.is_of_cluster]
-        if not cluster.member_count:  # without HSMs, invalid addresses are not the fault of the host
-            errors = [error for error in errors if error.what != ClientAspect.ADDRESSES]
-        if any(error.component == "cli" and error.what != ClientAspect.CONNECTION for error in errors):
-            errors = [
-                error for error in errors if error.what != ClientAspect.CONNECTION
-            ]  # it only follows from the other
-        failures = [f"client {host}: {finding.says}" for finding in errors]
-        own_sentences = [f"client {host}: {error.says}" for error in errors if error.is_of_observer]
-        sentences = {client_subject: failures}
-        is_untested = partial(is_untried_start, findings)
-        if any(finding.is_of_cluster for finding in findings):
-            is_untested = partial(_is_other_error, failures)
-        for finding in findings:
-            if finding.what == ClientAspect.ADDRESSES:
-                sentences.setdefault(addresses_subject, [])
-                if finding.component == "cli" and finding.level is FindingLevel.WARN:
-                    sentences[addresses_subject].append(outdated_addresses_message(host, finding.says))
-        if any(finding.is_pending and finding.component == "cli" for finding in findings):
-            sentences.pop(addresses_subject, None)  # what was not judged closes no problem
+        host = state.host
+        results = client_results(cluster, state, findings, accepted).joined(availability_results(cluster, state))
         serves_another = any(finding.what == ClientAspect.OTHER_CLUSTER for finding in findings)
         is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
         if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
-            sentences = {client_subject: [], addresses_subject: []}
-            is_untested = partial(is_untried_start, ())
-            own_sentences = []
-        remember_hosts(
-            self.connection.history,
-            cluster.cluster_id,
-            self.clock.now(),
-            sentences,
-            is_untested=is_untested,
-            own_sentences=own_sentences,
-        )
+            results = retired_host(host)
+        unhealthy_ids = {hsm_id for finding in findings for hsm_id in finding.unhealthy_hsms}
+        self.use(HostProblems).store_check(cluster, results, unhealthy_ids)
 
-    def _collect_findings(
-        self, cluster: Cluster, state: ClientState, connect_until: float | None
-    ) -> tuple[ClientFinding, ...]:
+    def _collect_findings(self, cluster: Cluster, state: ClientState, connect_until: float | None) -> _Judgement:
         """Return the findings about a host's configuration and, if it can be tested, its connection."""
         if served := self.other_served_clusters(cluster, state):
-            return (self._other_cluster_finding(cluster, state.host, served),)
+            return _Judgement((self._other_cluster_finding(cluster, state.host, served),))
         findings = self.configuration_findings(cluster, state)
         has_cli = any(component.name == "cli" for component in state.components)
         accepts_clients = bool(cluster.active_hsms) and cluster.state not in BEFORE_TLS
         if connect_until is None:
-            return findings
+            return _Judgement(findings)
+        accepted: Collection[str] = ()
         if has_cli and accepts_clients:
             connection = self._connection_finding(cluster, state, findings, connect_until)
             connection = self._with_outage(cluster, connection, connect_until)
-            findings = self._with_certificate_findings(cluster, state, findings, connection, connect_until)
-        return *findings, *self.library_findings(cluster, state, findings, connect_until)
+            findings, accepted = self._with_certificate_findings(cluster, state, findings, connection, connect_until)
+        return _Judgement((*findings, *self.library_findings(cluster, state, findings, connect_until)), accepted)
 
     def library_findings(
         self, cluster: Cluster, state: ClientState, findings: Sequence[ClientFinding], deadline: float
@@ -318,7 +289,7 @@ class ClientChecks(Service):
         findings: Sequence[ClientFinding],
         connection: ClientFinding,
         deadline: float,
-    ) -> tuple[ClientFinding, ...]:
+    ) -> _Judgement:
         """Add the result of the connection test, and before it the client certificates that the cluster rejects.
 
         Args:
@@ -326,26 +297,24 @@ class ClientChecks(Service):
         """
         is_connected = connection.level is not FindingLevel.BAD
         if is_connected and not any(certificate_paths(state, cluster.cluster_id).values()):
-            return *findings, connection
+            return _Judgement((*findings, connection), _readable_components(state))
         reported = _with_certificate_fault(findings)
         is_explained = connection.is_of_cluster or connection.is_of_observer or _unusable_pair(findings)
         may_be_rejected = not (is_connected or is_explained)
         read = partial(self._certificate_findings, cluster, state, may_be_rejected=may_be_rejected)
         try:
-            rejections = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
+            judged = run_within(read, "trust anchors", clock=self.clock, deadline=deadline)
         except HsmctlError:  # the connection test has said what is known
-            return *findings, connection
-        rejections = [finding for finding in rejections if finding.component not in reported]
+            return _Judgement((*findings, connection))
+        rejections = [finding for finding in judged.findings if finding.component not in reported]
         for rejection in rejections:
             if rejection.component == "cli" and not is_connected:
                 connection = replace(
                     connection, says=f"cloudhsm-cli cannot connect: {rejection.says}", fix=rejection.fix
                 )
-        return *findings, *rejections, connection
+        return _Judgement((*findings, *rejections, connection), judged.accepted)
 
-    def _certificate_findings(
-        self, cluster: Cluster, state: ClientState, *, may_be_rejected: bool
-    ) -> list[ClientFinding]:
+    def _certificate_findings(self, cluster: Cluster, state: ClientState, *, may_be_rejected: bool) -> _Judgement:
         """Return a finding for each component without a certificate that the cluster needs and accepts.
 
         Args:
@@ -356,14 +325,19 @@ class ClientChecks(Service):
         if policy is None:  # no host connects, so only a certificate's own faults are known
             all_problems = policies.judge_certificates(state, cluster.cluster_id, None).problems
             problems = {component: why for component, why in all_problems.items() if why != NO_CERTIFICATE}
+            accepted = set()
         elif policy.anchors:
-            problems = dict(policies.judge_certificates(state, cluster.cluster_id, policy.anchors).problems)
+            trust = policies.judge_certificates(state, cluster.cluster_id, policy.anchors)
+            problems = dict(trust.problems)
+            accepted = set() if trust.unread else _readable_components(state) - problems.keys()
         else:
-            return []
+            return _Judgement((), _readable_components(state))
         is_enforced = None
         if policy and problems:
             is_enforced = policies.with_enforcement(cluster, policy).is_enforced
         level = FindingLevel.BAD if is_enforced or may_be_rejected else FindingLevel.WARN
+        if is_enforced is False:
+            accepted = _readable_components(state)
         findings = []
         for component, problem in problems.items():
             says = problem
@@ -371,13 +345,19 @@ class ClientChecks(Service):
                 if is_enforced is False:
                     continue
                 says += ", and the cluster enforces mTLS" if is_enforced else ", and the cluster may enforce mTLS"
-            fix = certificate_command(state.host)
             findings.append(
                 ClientFinding(
-                    host=state.host, component=component, what=ClientAspect.CERTIFICATE, level=level, says=says, fix=fix
+                    host=state.host,
+                    component=component,
+                    what=ClientAspect.CERTIFICATE,
+                    level=level,
+                    says=says,
+                    fix=certificate_command(state.host),
+                    is_rejection=True,
+                    is_in_doubt=is_enforced is None and (problem == NO_CERTIFICATE or not may_be_rejected),
                 )
             )
-        return findings
+        return _Judgement(tuple(findings), accepted)
 
     def _other_cluster_finding(self, cluster: Cluster, host: str, served: Sequence[Cluster]) -> ClientFinding:
         """Return the finding for a host that serves another cluster.
@@ -509,9 +489,8 @@ def _unusable_pair(findings: Sequence[ClientFinding]) -> str:
     return next((error.says for error in errors if error.what == ClientAspect.CERTIFICATE), "")
 
 
-def _is_other_error(failures: Sequence[str], stored: StoredFinding) -> bool:
-    """Return whether a stored problem is an error of a host, and not among these sentences."""
-    return stored.subject.topic is Topic.CLIENT and stored.says not in failures
+def _readable_components(state: ClientState) -> set[str]:
+    return {component.name for component in state.components if component.configuration}
 
 
 def _is_setup_error(finding: ClientFinding) -> bool:

@@ -38,20 +38,19 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import ClusterAddresses
 from hsmctl.change.rules.uses import Uses
+from hsmctl.cluster.host_problems import HostProblems
 from hsmctl.cluster.hsms import ONE_HSM_WARNING
 from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import STRANDED, OwnEntry, Ownership
+from hsmctl.cluster.rules.host_tests import CLI, WHOLE_HOST, FurtherAspect, HostResults, HostTest
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, expected_addresses
+from hsmctl.host.rules.client_check import UNCONFIGURED, ClientAspect, ClientState, expected_addresses
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.expected_clients import ExpectedClients
-from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.remember import remember_hosts
-from hsmctl.state.rules.observation import Subject, Topic
-from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.state.rules.observation import Topic
 from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.rules.removing.last_copy import LastCopyInputs
 
@@ -343,8 +342,6 @@ class ClientUpdates(Service):
         cluster = self.account.cluster(results["cluster_id"])
         hsms = _remaining_hsms(cluster, ())
         if not hsms:  # a parked cluster has no addresses to configure
-            no_problems = {Subject(Topic.ADDRESSES, host): () for host in self._host_names(cluster)}
-            remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), no_problems)
             return step_results
         yield "reading the client hosts"
         hosts = self._read_and_classify_hosts(cluster)
@@ -395,23 +392,39 @@ class ClientUpdates(Service):
     ) -> None:
         """Tell `status` about hosts without a valid address, and clear what an update or a new HSM has fixed.
 
-        An empty list of sentences closes a host's stored problem.
-
         Args:
             left_behind: The sentence for each host without a valid address, by its name.
         """
-        history = self.connection.history
-        now = self.clock.now()
-        problems = unclosed_problems(recall_if_readable(history, cluster.cluster_id, now).observations)
-        was_stranded = {problem.finding.name for problem in problems if problem.finding.cause == STRANDED}
-        outdated = _outdated_hosts(hosts, hsms)
-        fixed = [host for host in hosts.entries if host not in outdated or host in was_stranded]
-        sentences: dict[Subject, list[str]] = {Subject(Topic.ADDRESSES, host): [] for host in fixed}
-        for host, says in left_behind.items():
-            sentences[Subject(Topic.ADDRESSES, host)] = [says]
-        remember_hosts(history, cluster.cluster_id, now, sentences, STRANDED)
-        if not outdated and not left_behind:
+        names = dict.fromkeys((*hosts.entries, *left_behind))
+        results = [_address_results(host, hosts, hsms, left_behind.get(host, "")) for host in names]
+        self.use(HostProblems).store(cluster.cluster_id, results)
+        if not _outdated_hosts(hosts, hsms) and not left_behind:
             self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
+
+
+def _address_results(host: str, hosts: _ClassifiedHosts, hsms: Sequence[Hsm], says: str) -> HostResults:
+    """Return whether each component of a host has a valid address.
+
+    Args:
+        says: The sentence if the host was left without one; if no component is known to be, it is the whole host's.
+    """
+    failed = []
+    passed = []
+    for own_entry in hosts.entries.get(host, ()):
+        component = own_entry.component.name
+        test = HostTest(host, component, ClientAspect.ADDRESSES)
+        if _addresses(hsms).isdisjoint(own_entry.entry.addresses):
+            failed.append(test.failure(says, STRANDED))
+        else:
+            passed.append(test)
+        if component == CLI and _has_exact_addresses(own_entry, hsms):
+            passed.append(HostTest(host, CLI, FurtherAspect.CURRENT_ADDRESSES))
+    whole_host = HostTest(host, WHOLE_HOST, ClientAspect.ADDRESSES)
+    if says and not failed:
+        failed.append(whole_host.failure(says, STRANDED))
+    elif host not in hosts.unread:
+        passed.append(whole_host)
+    return HostResults(host=host, failed=failed, passed=passed, replaced_topics=(Topic.ADDRESSES,))
 
 
 def _check_no_host_left_behind(plan: Plan, results: StepResults) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -16,18 +17,15 @@ from hsmctl.connection import Service
 from hsmctl.host.library_check import LibraryNotFound
 from hsmctl.host.rules.client_check import (
     LIBRARY,
-    NOT_STARTED,
     ClientAspect,
     ClientFinding,
     ClientState,
-    is_library_unseen,
     keeps_from_starting,
     untested,
 )
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import NotServing
 from hsmctl.host.rules.skipped_hosts import is_cut_short
-from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.token.replicas import entry_replica
 from hsmctl.token.rules.agent_host import Unprepared
 from hsmctl.token.rules.library_setup import UnknownSlot
@@ -35,6 +33,7 @@ from hsmctl.token.rules.replica import Replica
 
 _NOT_THE_LIBRARY = (LibraryNotFound, NotServing, UnknownSlot, Unprepared)
 """The errors that come before the library is started, or that concern only hsmctl."""
+_ABOUT_LOG = re.compile(r"\blog\b|appender", re.IGNORECASE)
 
 
 class LibraryStarts(Service):
@@ -67,7 +66,8 @@ class LibraryStarts(Service):
             if not self._is_failed_start(error, deadline):
                 return (untested_library(host, error.why or str(error)),)
             fix = _fix(cluster, host, findings)
-            return (finding(level=FindingLevel.BAD, says=f"{NOT_STARTED}: {error.why or error}", fix=fix),)
+            says = f"the PKCS#11 library does not start: {error.why or error}"
+            return (finding(level=FindingLevel.BAD, says=says, fix=fix),)
         return (finding(level=FindingLevel.OK, says="it starts"),)
 
     def tokens_on(self, host: str, cluster_id: str) -> list[Replica]:
@@ -86,16 +86,16 @@ class LibraryStarts(Service):
 
     def _is_failed_start(self, error: HsmctlError, deadline: float) -> bool:
         """Return whether the library refused, crashed or hung, as it would for an application's user too."""
-        if isinstance(error, _NOT_THE_LIBRARY) or "ermission denied" in error.why:
+        if isinstance(error, _NOT_THE_LIBRARY) or _is_denied_to_login(error.why):
             return False
         if is_cut_short(error, has_time_left=self.clock.monotonic() < deadline):
             return False
         return isinstance(error, DeviceError | Unreachable)
 
 
-def is_untried_start(findings: Sequence[ClientFinding], stored: StoredFinding) -> bool:
-    """Return whether a stored problem says that the library does not start, and these findings have not tried it."""
-    return NOT_STARTED in stored.says and is_library_unseen(findings)
+def _is_denied_to_login(why: str) -> bool:
+    """Return whether the library could not open a file that it needs. Without its log, it complains and goes on."""
+    return any("ermission denied" in line and not _ABOUT_LOG.search(line) for line in why.splitlines())
 
 
 def untested_library(host: str, why: str) -> ClientFinding:

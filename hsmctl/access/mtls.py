@@ -48,7 +48,10 @@ from hsmctl.host.rules.mtls import (
 from hsmctl.host.rules.quorum import QuorumTopic
 from hsmctl.host.rules.user import ADMIN_NAME, FULL
 from hsmctl.key.admin_login.admins import Admins
+from hsmctl.state.remember import remember_deletion
+from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.evidence.observed import is_about_anchor
 
 if TYPE_CHECKING:
     from hsmctl.access.io.client_certificate import ClientCertificates
@@ -415,6 +418,11 @@ class MutualTls(AdminPlans):
             remaining = self._read_and_note_anchors(step)
         if any(anchor.reference == reference for anchor in remaining):
             raise Partial(step.says, "an HSM still has it", Command("mtls status", cluster=SAME_CLUSTER))
+
+        def is_deleted(finding: StoredFinding) -> bool:
+            return is_about_anchor(finding) and finding.name == reference
+
+        remember_deletion(self.connection.history, AdminAccess.of(step.inputs).cluster_id, self.clock.now(), is_deleted)
         return {}
 
     def _find_deregistered(self, step: Step, _: StepResults) -> StepResults | None:

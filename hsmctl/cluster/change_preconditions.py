@@ -29,7 +29,9 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.uses import Uses
-from hsmctl.cluster.rules.client_addresses import address_mismatch, address_problems
+from hsmctl.cluster.host_problems import HostProblems
+from hsmctl.cluster.rules.client_addresses import address_mismatch
+from hsmctl.cluster.rules.host_tests import cli_address_results
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.kms_user import check_unused_by_kms
@@ -42,8 +44,6 @@ from hsmctl.host.rules.quorum import (
     remaining_approvers,
 )
 from hsmctl.host.rules.user import KMS_USER, check_may_touch
-from hsmctl.state.remember import remember_hosts
-from hsmctl.state.rules.observation import Subject, Topic
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -176,9 +176,8 @@ class ChangePreconditions(Service):
 
     def _store_address_problems(self, cluster: Cluster, console: CliConsole) -> None:
         """Store for `status` whether outdated addresses on the host prevent changes through it."""
-        subject = Subject(Topic.ADDRESSES, console.host)
-        sentences = address_problems(console.host, cluster.hsms, _configured_addresses(cluster, console))
-        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), {subject: sentences})
+        results = cli_address_results(console.host, cluster.hsms, _configured_addresses(cluster, console))
+        self.use(HostProblems).store(cluster.cluster_id, [results])
 
     def _check_user_changeable(self, precondition: Precondition) -> Precondition:
         """Check that the user does not belong to AWS.

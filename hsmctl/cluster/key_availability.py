@@ -12,12 +12,13 @@ from collections.abc import Iterable
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import fan_out
+from hsmctl.cluster.host_problems import HostProblems
+from hsmctl.cluster.rules.host_tests import HostResults, HostTest
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
-from hsmctl.host.rules.client_check import ClientState
+from hsmctl.host.rules.client_check import ClientAspect, ClientState
 from hsmctl.host.rules.serving import hsm_addresses
-from hsmctl.state.remember import remember_hosts
-from hsmctl.state.rules.observation import Subject, Topic
+from hsmctl.state.rules.observation import Topic
 
 
 class KeyAvailability(Service):
@@ -35,22 +36,24 @@ class KeyAvailability(Service):
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:
-        """Store for each of these hosts whether it refuses keys; a good result clears an earlier problem.
+        """Store for each of these hosts whether it refuses keys."""
+        self.use(HostProblems).store(cluster.cluster_id, [availability_results(cluster, state) for state in states])
 
-        Results are stored as sentences by `Subject`, here a host's key availability. No sentence means no problem.
 
-        Args:
-            states: What was read on each host: its SDK components, such as the PKCS#11 library, with their
-                configurations.
-        """
-        sentences: dict[Subject, list[str]] = {}
-        for state in states:
-            subject = Subject(Topic.AVAILABILITY, state.host)
-            sentences[subject] = []
-            if has_single_hsm(cluster) and (components := _components_with_availability_check(state, cluster)):
-                says = f"the key availability check of {', '.join(components)} needs two HSMs"
-                sentences[subject] = [f"{state.host} refuses every key, because {says}"]
-        remember_hosts(self.connection.history, cluster.cluster_id, self.clock.now(), sentences)
+def availability_results(cluster: Cluster, state: ClientState) -> HostResults:
+    """Return whether each component of a host accepts the cluster's keys. An unreadable one is not tested."""
+    host = state.host
+    refusing = _components_with_availability_check(state, cluster) if has_single_hsm(cluster) else []
+    says = f"{host} refuses every key, because the key availability check of {', '.join(refusing)} needs two HSMs"
+    failed = []
+    passed = []
+    for component in state.components:
+        test = HostTest(host, component.name, ClientAspect.AVAILABILITY)
+        if component.name in refusing:
+            failed.append(test.failure(says))
+        elif len(cluster.active_hsms) > 1 or (cluster.active_hsms and component.configuration):
+            passed.append(test)
+    return HostResults(host=host, failed=failed, passed=passed, replaced_topics=(Topic.AVAILABILITY,))
 
 
 def has_single_hsm(cluster: Cluster) -> bool:

@@ -124,7 +124,7 @@ def open_host_choice(connection: Connection) -> HostChoice:
     def remember(cluster_id: str, host: str, says: str) -> None:
         from hsmctl.state.remember import remember_cut_off
 
-        remember_cut_off(connection.history, cluster_id, connection.clock.now(), host, says)
+        remember_cut_off(connection.history, cluster_id, connection.clock.now(), host, says, connection.context.name)
 
     return HostChoice(connection.clock, connection.skip_notices, remember)
 

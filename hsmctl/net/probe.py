@@ -83,7 +83,8 @@ class NetProbes(Service):
         names = [entry.name for entry in self.context.clients]
         hosts_of_others = {*names} - {*self.connection.host_names(cluster_id, names)}
         cluster_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
-        remember(history, cluster_id, memory, list(probes_to_store(cluster_results, memory.observations, now)))
+        probes = probes_to_store(cluster_results, memory.observations, now)
+        remember(history, cluster_id, memory, [probe.in_context(self.context.name, names) for probe in probes])
 
     def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
         """Return the latest stored probe of each client and HSM, if it was blocked and is at most 24 hours old."""

@@ -7,7 +7,7 @@ stored once, however it was asked for.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
@@ -22,12 +22,11 @@ from hsmctl.state.rules.observation import (
     Sighting,
     StoredFinding,
     Subject,
+    Topic,
     Whose,
-    cut_off_finding,
-    sentence_finding,
+    cut_off_id,
 )
 from hsmctl.state.rules.open_problems import compact, unclosed_problems
-from hsmctl.state.rules.ownership import failed_attempt
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
@@ -88,66 +87,27 @@ def remember(history: History, cluster_id: str, earlier: Memory, observations: S
         _logger.log(level, "status cannot show this result: %s", error)
 
 
-def remember_hosts(
-    history: History,
-    cluster_id: str,
-    now: datetime,
-    sentences: Mapping[Subject, Sequence[str]],
-    cause: str = "",
-    *,
-    is_untested: Callable[[StoredFinding], bool] = lambda _: False,
-    own_sentences: Collection[str] = (),
-) -> None:
-    """Store the results of checking client hosts.
-
-    Args:
-        sentences: For each subject that was checked, one sentence for each problem. No sentence means that the subject
-            is in order, which closes its earlier problems.
-        cause: A code for the kind of problem, which is stored in each finding; empty for none.
-        is_untested: Tells whether the check has left out what an earlier problem is about, which keeps its age.
-        own_sentences: Those that are about this machine's access to the host. With one, only its own problems end.
-    """
-    memory = recall_if_readable(history, cluster_id, now)
-    earlier = [problem.finding for problem in unclosed_problems(memory.observations)]
-    found = (sentence_finding(subject, says, cause) for subject in sentences for says in sentences[subject])
-    findings = tuple(
-        replace(finding, whose=Whose.OBSERVER) if finding.says in own_sentences else finding for finding in found
+def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str, context: str) -> None:
+    """Store that a client host did not connect to the HSMs, although another one did."""
+    finding = StoredFinding(
+        subject=Subject(Topic.CLIENT, host),
+        problem_id=cut_off_id(host),
+        says=says,
+        name=host,
+        whose=Whose.HOST,
+        context=context,
     )
-    if own_sentences:
-        subjects = frozenset(map(failed_attempt, sentences))
-        sightings = {}
-    else:
-        partly_seen = {finding.subject for finding in earlier if finding.subject in sentences and is_untested(finding)}
-        subjects = frozenset(sentences.keys() - partly_seen)
-        tested = (finding for finding in earlier if finding.subject in partly_seen and not is_untested(finding))
-        sightings = {finding.problem_id: Sighting.IN_ORDER for finding in tested}
-    observation = Observation(at=now, scope=Scope(subjects=subjects), findings=findings, sightings=sightings)
-    remember(history, cluster_id, memory, [observation])
-
-
-def remember_cut_off(history: History, cluster_id: str, now: datetime, host: str, says: str) -> None:
-    """Store that a client host did not connect to the HSMs; `says` is the sentence to show.
-
-    Nothing is stored if the host has another open problem, such as one from `client check`, which says more. The scope
-    is empty, so that the observation closes nothing.
-    """
     memory = recall_if_readable(history, cluster_id, now)
-    finding = cut_off_finding(host, says)
-    open_findings = (problem.finding for problem in unclosed_problems(memory.observations))
-    if not any(
-        open_finding.subject == finding.subject and open_finding.problem_id != finding.problem_id
-        for open_finding in open_findings
-    ):
-        remember(history, cluster_id, memory, [Observation(at=now, scope=Scope(), findings=(finding,))])
+    remember(history, cluster_id, memory, [Observation(at=now, scope=Scope(), findings=(finding,))])
 
 
 def remember_deletion(
     history: History, cluster_id: str, now: datetime, is_deleted: Callable[[StoredFinding], bool]
 ) -> None:
-    """Store that hsmctl has deleted a key or user, so that its absence is not later reported as a loss.
+    """Store that hsmctl has deleted a key, user or trust anchor, so that its absence is not later reported as a loss.
 
     Args:
-        is_deleted: Tells whether an open finding is about the deleted key or user.
+        is_deleted: Tells whether an open finding is about what was deleted.
     """
     memory = recall_if_readable(history, cluster_id, now)
     findings = (problem.finding for problem in unclosed_problems(memory.observations))

@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from fnmatch import filter as matching
 from functools import partial
 from threading import Lock
@@ -36,12 +36,15 @@ from hsmctl.state.rules.check_file import (
 )
 from hsmctl.state.rules.earlier_releases import ProblemRow
 from hsmctl.state.rules.memory_file import memory_key, pack_memory, unpack_memory
-from hsmctl.state.rules.observation import NEVER, Memory, Observation
+from hsmctl.state.rules.observation import NEVER, Memory, Observation, Topic
 from hsmctl.state.rules.ownership import as_received, back_from_team, for_team, own_findings
 from hsmctl.state.rules.past_check import PastCheck
 from hsmctl.state.shared_journal import NOT_SENT, OUT_OF_DATE, SharedJournal
 from hsmctl.token.rules.key import Identity
 
+JOINED_AT = "joined at"
+"""The note with the time at which this state folder was first used in the team; an earlier release's has none."""
+_NEW_FOR = timedelta(hours=1)
 _TRIES = 10
 _LISTING_SECONDS = 5.0
 """How long a listing of the bucket is reused, because `status` asks for the checks of every cluster."""
@@ -132,8 +135,17 @@ class SharedHistory:
             self._bucket.warn(NOT_SENT, error)
             return self._local.change_memory(cluster_id, change)
         memory = self._local.change_memory(cluster_id, lambda own: change(self._merge(team_memory, own)))
+        if any(map(_has_connected, memory.observations)):
+            self._copy.set_note_if_absent(_connected_note(cluster_id), "yes")
         self._send(cluster_id, memory, version)
         return memory
+
+    def _new_until(self, cluster_id: str) -> datetime:
+        """Return until when this machine's observations of a cluster come from a new state folder."""
+        joined_at = self._copy.note(JOINED_AT)
+        if not joined_at or self._copy.note(_connected_note(cluster_id)):
+            return NEVER
+        return datetime.fromisoformat(joined_at) + _NEW_FOR
 
     def _fetch(self, cluster_id: str) -> tuple[Memory | None, str | None]:
         """Return the team's observations (None if missing or damaged) and their object's version (None if missing)."""
@@ -156,9 +168,15 @@ class SharedHistory:
             return
         key = memory_key(cluster_id)
         with self._bucket.optional(NOT_SENT):
+            machine = self._machine()
+            new_until = self._new_until(cluster_id)
             for _ in range(_TRIES):
                 shared = tuple(
-                    replace(for_team(observation, self._machine()), is_sent=True, is_received=False)
+                    replace(
+                        for_team(observation, machine, is_new=observation.at < new_until),
+                        is_sent=True,
+                        is_received=False,
+                    )
                     for observation in memory.observations
                     if not observation.is_private
                 )
@@ -261,6 +279,17 @@ def _merge_memories(team: Memory | None, local_memory: Memory, machine: Callable
             merged.append(replace(observation, findings=findings, details={}, is_private=True))
     observations = tuple(sorted(merged, key=lambda observation: observation.position))
     return replace(local_memory, observations=observations, check_times=team.check_times | local_memory.check_times)
+
+
+def _connected_note(cluster_id: str) -> str:
+    return f"connected to {cluster_id}"
+
+
+def _has_connected(observation: Observation) -> bool:
+    """Return whether this machine has read the users of every HSM, or has passed a connection test."""
+    topics = {subject.topic for subject in observation.scope.subjects}
+    has_passed_probe = Topic.PROBE in topics and not observation.findings
+    return not observation.is_received and (Topic.USERS in topics or has_passed_probe)
 
 
 def _identity(observation: Observation) -> Hashable:

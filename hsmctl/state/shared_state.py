@@ -31,7 +31,7 @@ from hsmctl.state.io.state_copy import StateCopy
 from hsmctl.state.local_state import LocalState
 from hsmctl.state.rules.belonging import MOVED_TO, ContextNames, records_to_upload
 from hsmctl.state.rules.chain import SharedEntry
-from hsmctl.state.shared_history import SharedHistory
+from hsmctl.state.shared_history import JOINED_AT, SharedHistory
 from hsmctl.state.shared_holds import SharedHolds
 from hsmctl.state.shared_initializations import SharedInitializations
 from hsmctl.state.shared_journal import SharedJournal
@@ -73,7 +73,10 @@ class SharedState:
 
         The id depends on the folder's inode, so a copy of the folder counts as another machine.
         """
-        random = self.copy.set_note_if_absent("machine", token_hex(16))
+        unused_id = token_hex(16)
+        random = self.copy.set_note_if_absent("machine", unused_id)
+        if random == unused_id:
+            self.copy.set_note(JOINED_AT, self._local.clock.now().isoformat())
         return f"{socket.gethostname()}/{_short_hash(random, self._local.folder.stat().st_ino)[:6]}"
 
     def _join(self) -> None:

@@ -40,7 +40,9 @@ from hsmctl.connection import Service
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall
-from hsmctl.state.rules.observation import Memory, Topic
+from hsmctl.state.refused_password import is_of_place
+from hsmctl.state.rules.observation import Memory, Topic, Whose
+from hsmctl.state.rules.ownership import was_found_here
 from hsmctl.status.client_reach import read_client_reach
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.starting import hsms_without_metrics
@@ -205,6 +207,7 @@ class StatusChecks(Service):
                 size=size,
                 own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
+                context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
                 checked_users=self.connection.context_of(cluster).checked_users,
@@ -237,6 +240,7 @@ class StatusChecks(Service):
         """
         store_passwords = password_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
         refused_passwords = self._refused_passwords(facts, deadline)
+        facts = replace(facts, other_passwords=self._other_passwords(facts))
         facts = replace(facts, refused_passwords=refused_passwords, password_command=store_passwords)
         status = cluster_status(facts, options.oldest_backup)
         ids_without_metrics = frozenset(
@@ -259,6 +263,19 @@ class StatusChecks(Service):
 
         outcomes = fan_out(users, look_up, clock=self.clock, deadline=deadline)
         return {user: outcome.value for user, outcome in outcomes if isinstance(outcome, Ok)}
+
+    def _other_passwords(self, facts: Facts) -> frozenset[str]:
+        """Return the users whose refused password no check with these settings would try."""
+        users = set()
+        for problem in facts.open_problems:
+            finding = problem.finding
+            if finding.subject.topic is Topic.LOGIN and not was_found_here(
+                finding, problem.found_in, self.context.name
+            ):
+                source = self.connection.logins.find(facts.cluster.cluster_id, finding.subject.name).source
+                if finding.whose is Whose.CLUSTER and is_stored(source) and not is_of_place(finding, source):
+                    users.add(finding.subject.name)
+        return frozenset(users)
 
     def stored(self, cluster_id: str) -> Outcome[Memory]:
         """Return the observations that earlier commands stored about a cluster, or the error of reading them."""

@@ -62,7 +62,7 @@ def test_a_library_that_does_not_start_fails_the_check(world, error):
         HostDown("app1", "the connection was lost"),
         ConnectionLost("app1", "the connection has ended"),
         Denied("app1", "the SSH key was refused"),
-        NotInitialized("could not use app1", "cloudhsm-pkcs11.log: Permission denied"),
+        NotInitialized("could not use app1", "/opt/cloudhsm/etc/client.key: Permission denied"),
     ],
     ids=lambda error: error.why,
 )
@@ -71,6 +71,12 @@ def test_what_cannot_be_tested_is_a_note(world, error):
     ran = hsmctl(world, "client", "check", "app1")
     assert ran.code == ExitCode.OK
     assert f"On app1, not tested whether the PKCS#11 library starts: {error.why}" in ran.out.splitlines()
+
+
+@pytest.mark.parametrize("why", ["cloudhsm-pkcs11.log: Permission denied", "no appender: Permission denied"])
+def test_a_log_that_cannot_be_written_does_not_explain_a_failed_start(world, why):
+    world.tokens.errors["app1"] = NotInitialized("could not use app1", why)
+    assert hsmctl(world, "client", "check", "app1").code == ExitCode.NO
 
 
 def test_a_start_that_the_time_limit_has_ended_is_a_note(world):

@@ -152,6 +152,8 @@ def test_who_sees_a_fault_and_what_closes_it(name, state, order):
     with two_machines(shares_state=is_shared, are_clients=fault.whose == LOCAL) as (finder, reader):
         # Where the fault is not the reader's too, these checks pass.
         other_checks = {"cluster": [CLIENT_CHECK], "host": [SYNC_CHECK] * is_shared}.get(fault.whose, [fault.check])
+        if fault.whose == LOCAL:  # anybody's connection would end a new machine's failure to connect
+            assert run(finder, SYNC_CHECK).code == 0
         if order == "reader first":
             assert run(reader, SYNC_CHECK).code == 0
         repair = fault.begin(finder)
@@ -317,13 +319,13 @@ def test_a_job_with_a_problem_of_its_own_checks_although_a_colleague_has():
         assert run(monitor, JOB).code == 0
 
 
-def test_another_machines_local_has_its_name_and_no_command_and_lapses_after_a_day():
+def test_another_machines_local_has_its_name_and_no_fix_for_this_one_and_lapses_after_a_day():
     with two_machines(are_clients=True) as (finder, reader):
         host_fault("wrong CA", LOCAL)(finder)
         run(finder, CLIENT_CHECK)
         shown = reader.run("status orders").out
         assert finder.hsmctl(finder.context, folder=finder.folder).state.machine in shown
-        assert "hsmctl " not in shown
+        assert "hsmctl client" not in shown
         reader.clock.sleep(DAY + MINUTE)
         assert alarms(reader) == []
         assert alarms(finder)

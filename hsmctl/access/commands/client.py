@@ -34,7 +34,6 @@ from hsmctl.cli.verb import Noun, verb
 from hsmctl.cli.view import Case, MonitoringResult, Page, View, list_view
 from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, was_library_tried
-from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.commands.last_check import other_findings
 
 _cluster_option = click.option(
@@ -130,7 +129,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
     session.check_account(cluster)
     target = _select_cluster(session, cluster)
     rows: list[ClientFindingRow] = []
-    checked_subjects: set[Subject] = set()
+    checked_hosts: set[str] = set()
     findings: list[ClientFinding] = []
     names = hosts or connection.host_names(target, connection.clients.names())
     seconds = max(1.0, seconds_left())
@@ -138,14 +137,13 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         if isinstance(outcome, Failed):
             rows.append(_unreadable_row(name, outcome))
         else:
-            # These aspects of the host are reported here, so `other_findings` omits stored problems about them.
-            checked_subjects |= {Subject(topic, name) for topic in (Topic.CLIENT, Topic.ADDRESSES, Topic.AVAILABILITY)}
+            checked_hosts.add(name)
             rows += map(_finding_row, outcome.value)
             findings += outcome.value
     findings.sort(key=lambda finding: names.index(finding.host))
     starts = tuple(filter(was_library_tried, findings))
     sorted_rows = tuple(sorted(rows, key=lambda row: names.index(row.host)))
-    read_hosts = [name for name in names if Subject(Topic.CLIENT, name) in checked_subjects]
+    read_hosts = [name for name in names if name in checked_hosts]
     document = ClientCheck(
         cluster_id=target.cluster_id,
         hosts=len(names),
@@ -153,7 +151,7 @@ def check(session: Session, hosts: tuple[str, ...], cluster: str | None) -> int:
         findings=sorted_rows,
         pending=tuple(dict.fromkeys(finding.host for finding in findings if finding.is_pending)),
         untested=tuple(_finding_row(finding) for finding in findings if finding.is_untested),
-        sync_check=other_findings(session, target, checked_subjects),
+        sync_check=other_findings(session, target, shown_findings=findings),
         key_operations=connection.use(KeyPackages).check(
             read_hosts, max(1.0, seconds_left()), target.cluster_id, starts
         ),

@@ -59,8 +59,6 @@ CLI_FOLDER = "/opt/cloudhsm/etc"
 CLI = "/opt/cloudhsm/bin/cloudhsm-cli"
 LIBRARY = "pkcs11"
 """The component that is the PKCS#11 library."""
-NOT_STARTED = "the PKCS#11 library does not start"
-"""How the finding about a failed start begins. Only its sentence is stored, which is recognized by these words."""
 LEAST_CA_LIFE = timedelta(days=180)
 """A CA certificate that expires sooner than this causes a warning."""
 _LOCALHOST = re.compile(r"127\.0\.\d+\.\d+|::1|localhost")
@@ -279,6 +277,10 @@ class ClientFinding(Finding):
     """Whether it is an error of the machine that looked: its login may not read a file, or its test was cut short."""
     is_of_cluster: bool = False
     """Whether it is a failed connection that the cluster explains, which says nothing about the host."""
+    is_rejection: bool = False
+    """Whether the cluster would reject the client certificate, as opposed to a fault of its files."""
+    is_in_doubt: bool = False
+    """Whether it is a fault only if the cluster enforces mutual TLS, which is not known."""
 
 
 def untested(host: str, component: str, what: ClientAspect, question: str, why: str) -> ClientFinding:
@@ -402,6 +404,8 @@ def _check_component(
         yield _unreadable(
             state, component, ClientAspect.CA, "whether the CA is the cluster's", entry.ca_file, install_ca
         )
+    elif entry.ca_file and entry.ca_file not in expected.trusted and not state.ca_files.get(entry.ca_file):
+        yield Finding(ClientAspect.CA, FindingLevel.BAD, f"{entry.ca_file} is missing or empty", install_ca)
     else:
         yield Finding(ClientAspect.CA, *_check_ca(entry, now, expected.trusted), install_ca)
     yield _check_availability_setting(component, entry, expected)

@@ -1,8 +1,8 @@
 """Converts the results of connection tests ("probes") to and from a cluster's stored history.
 
 `net probe` stores the result for each client and HSM address as an `Observation`. A failed probe stays an open problem
-until a later probe replaces it or it is dismissed. `status`, the screens and the check before deleting HSMs read the
-results with `past_probes`. The keys in an observation's `details` are a stored format.
+until a later probe or a connection passes, or it is dismissed. `status`, the screens and the check before deleting HSMs
+read the results with `past_probes`. The keys in an observation's `details` are a stored format.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeR
 from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.probe_verdict import judge_probe
-from hsmctl.state.rules.observation import Observation, Scope, Subject, Topic, Whose, sentence_finding
+from hsmctl.state.rules.observation import Observation, Scope, Sighting, StoredFinding, Subject, Topic, Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.state.rules.roster import LONGEST_REPLACEMENT, Roster
 
@@ -67,10 +67,13 @@ class PastProbe:
         if self.client == LOCAL:
             whose = Whose.OBSERVER
         observation = Observation(at=self.at, scope=scope, details=details, is_private=whose is Whose.OBSERVER)
+        problem_id = " ".join(self.subject)
         if self.verdict is NetVerdict.REACHABLE:
-            return observation
+            return observation.with_sightings({problem_id: Sighting.IN_ORDER})
         says = f"the connection test from {self.client} to {self.hsm_id} failed: {self.why}"
-        finding = replace(sentence_finding(self.subject, says), name=self.client, hsms=(self.hsm_id,), whose=whose)
+        finding = StoredFinding(
+            subject=self.subject, problem_id=problem_id, says=says, name=self.client, hsms=(self.hsm_id,), whose=whose
+        )
         return replace(observation, findings=(finding,))
 
 

@@ -75,8 +75,13 @@ def with_earlier_releases(memory: Memory, rows: Sequence[ProblemRow], checks: Se
     )
 
 
+def is_old_failed_start(finding: StoredFinding) -> bool:
+    """Return whether release 0.8.0 has stored that a host's library does not start. It stored only the sentence."""
+    return finding.problem_id.startswith(f"client {finding.name} client {finding.name}: the PKCS#11 library does not")
+
+
 def _without_owners(observation: Observation) -> Observation:
-    findings = tuple(replace(finding, whose=Whose.UNSAID) for finding in observation.findings)
+    findings = tuple(replace(finding, whose=Whose.UNSAID, needs_sighting=False) for finding in observation.findings)
     return replace(observation, findings=findings)
 
 

@@ -29,7 +29,9 @@ class ExpectedBy(StrEnum):
         """Return the finding about a key. Unlike its name, `loss_id` is of no other key."""
         subject = self.subject(source)
         problem_id = " ".join((*subject, loss_id))
-        return StoredFinding(subject=subject, problem_id=problem_id, says=says, name=name, cause=self)
+        return StoredFinding(
+            subject=subject, problem_id=problem_id, says=says, name=name, cause=self, needs_sighting=False
+        )
 
 
 def is_lost_key(finding: StoredFinding) -> bool:

@@ -2,7 +2,8 @@
 
 The JSON names here are a stored format, which different releases share. They stay when a field is renamed in the code,
 and a field that is added needs a default. A colleague's earlier release rewrites the team's file without the members
-that it does not know, but it keeps a finding's `details` as they are. So whose a finding is stands there.
+that it does not know, but it keeps a finding's `details` as they are. So whose a finding is stands there, and
+its `context` and `needs_sighting` too.
 """
 
 from __future__ import annotations
@@ -76,10 +77,19 @@ def unpack_memory(body: bytes) -> Memory:
     except ValueError as error:
         raise ValueError("the stored observations are damaged") from error
     observations = (
-        replace(observation, findings=tuple(map(_with_owner, observation.findings)))
+        replace(observation, findings=tuple(map(_with_later_fields, observation.findings)))
         for observation in memory.observations
     )
     return replace(memory, observations=tuple(observations))
+
+
+def _with_later_fields(finding: StoredFinding) -> StoredFinding:
+    """Take the fields out of a finding's details that earlier releases did not have."""
+    finding = _with_owner(finding)
+    match finding.details:
+        case {"needs_sighting": bool(needs_sighting), "context": str(context), **details}:
+            return replace(finding, needs_sighting=needs_sighting, context=context, details=details or None)
+    return replace(finding, needs_sighting=False)
 
 
 def _with_owner(finding: StoredFinding) -> StoredFinding:
@@ -97,7 +107,7 @@ def _observation_fields(observation: Observation) -> dict[str, object]:
     newest position when the command began to read; it can close only problems found up to then.
 
     `subjects` are the parts of the cluster that were seen completely, as (topic, name) pairs, and `method` says how
-    they were read. `sightings` says, by problem id, what became of keys and users that were reported earlier, such as
+    they were read. `sightings` says, by problem id, what became of the problems that were reported earlier, such as
     "deleted".
 
     `verdict` is the result of a sync check, and empty for other commands. `key_count` is null or (total, asymmetric),
@@ -136,6 +146,7 @@ def _finding_fields(finding: StoredFinding) -> dict[str, object]:
     if finding.whose is not Whose.UNSAID:
         evidence = details if isinstance(details, dict) else {}
         details = {**evidence, "whose": finding.whose, "machine": finding.machine}
+        details |= {"needs_sighting": finding.needs_sighting, "context": finding.context}
     return {
         "subject": finding.subject,
         "id": finding.problem_id,

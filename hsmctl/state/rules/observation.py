@@ -5,8 +5,8 @@ connection test, and a *sync check*, which tests whether all HSMs have the same 
 
 An observation has three parts. Its `scope` is what the command saw completely; each `Subject` in it is one part of the
 cluster, such as the keys of one crypto user. Its `findings` are what was wrong; the same problem has the same
-`problem_id` in every observation. Its `sightings` say what became of keys and users that earlier observations had
-reported.
+`problem_id` in every observation, which names the test that has failed. Its `sightings` say what became of the
+problems that earlier observations had reported.
 
 For example, a check on Monday finds that the key `orders` of the user `billing` is missing on one HSM. A check on
 Tuesday cannot log in as `billing`: those keys are not in its scope, so the problem stays open. A check on Wednesday
@@ -17,7 +17,7 @@ A `Memory` is the observations of one cluster. No list of problems is stored: `o
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
@@ -28,6 +28,8 @@ from hsmctl.state.rules.past_check import PASSING_VERDICTS
 RECENT = timedelta(hours=24)
 """How long an observation is taken to describe the present."""
 NEVER = datetime.min.replace(tzinfo=UTC)
+UNTESTED = "untested:"
+"""Begins the name of a detail with the ids of a host's problems that even a whole check of it could not test."""
 
 
 class Topic(StrEnum):
@@ -106,15 +108,16 @@ class Method(StrEnum):
 
 
 class Sighting(StrEnum):
-    """What an observation saw of a key or user that an earlier one had reported as a problem."""
+    """What an observation saw of something that an earlier one had reported as a problem."""
 
     IN_ORDER = "in order"
+    """Its test has passed."""
     ABSENT = "absent"
     """It is no longer listed, and the audit logs are late or unreadable."""
     NO_DELETION = "no deletion"
     """It is no longer listed, and the audit logs of that time have no deletion."""
     DELETED = "deleted"
-    """It is no longer listed, and its deletion was logged or its owner is gone."""
+    """It is gone on purpose: its deletion was logged, its owner is gone, or the settings no longer have it."""
     DELETION_SENT = "deletion sent"
     """hsmctl deleted it; whether that reached every HSM was not seen."""
     DISMISSED = "dismissed"
@@ -172,6 +175,11 @@ class StoredFinding:
     whose: Whose = Whose.CLUSTER
     machine: str = ""
     """The other machine of the team that has found this about its own host `local`; empty for any other finding."""
+    context: str = ""
+    """The context that has found it, if it is about a host or password in that context's settings."""
+    needs_sighting: bool = True
+    """False if an observation that covers its subject ends it. That is for a subject that is a single test, such as one
+    source of evidence, and for the findings of release 0.8.0 and earlier."""
 
     @property
     def owner(self) -> str:
@@ -190,6 +198,16 @@ class StoredFinding:
         """Whether it is about one key or user. If that is not found again, it may be lost rather than fixed."""
         return self.key is not None or (self.subject.topic is Topic.USERS and bool(self.name))
 
+    @property
+    def is_about_host(self) -> bool:
+        """Whether its `name` is that of a client host."""
+        return self.subject.topic in (*HOST_TOPICS, Topic.PROBE)
+
+    @property
+    def is_about_connection(self) -> bool:
+        """Whether it says that a client host does not connect to the HSMs, or not to all of them."""
+        return self.problem_id.startswith(cut_off_id(self.name))
+
 
 class ListedKeyCount(NamedTuple):
     """The number of token keys that a check listed, over all its crypto users."""
@@ -206,7 +224,7 @@ class Observation:
     scope: Scope
     findings: tuple[StoredFinding, ...] = ()
     sightings: Mapping[str, Sighting] = field(default_factory=dict)
-    """What became of keys and users that were reported earlier, by problem id."""
+    """What became of the problems that were reported earlier, by problem id."""
     position: datetime = NEVER
     """Its place in the order of observations: its time, moved past all that were stored before it. `at` alone would not
     do, because the clocks of a team's machines differ."""
@@ -238,6 +256,18 @@ class Observation:
     def has_checked_keys(self) -> bool:
         """Whether it listed keys, or only counted them because the settings allow that for every crypto user."""
         return self.key_count is not None or COUNTED_KEYS in self.scope.subjects
+
+    def with_sightings(self, sightings: Mapping[str, Sighting]) -> Observation:
+        """Return the observation with further sightings."""
+        return replace(self, sightings={**self.sightings, **sightings})
+
+    def in_context(self, name: str, clients: Collection[str]) -> Observation:
+        """Return the observation with the context's name in each finding about a password, or one of its clients."""
+        findings = []
+        for finding in self.findings:
+            is_of_settings = finding.subject.topic is Topic.LOGIN or (finding.is_about_host and finding.name in clients)
+            findings.append(replace(finding, context=name) if is_of_settings else finding)
+        return replace(self, findings=tuple(findings))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -285,19 +315,15 @@ def cut_off_id(host: str) -> str:
     return f"{Topic.CLIENT} {host} cut off"
 
 
-def cut_off_finding(host: str, says: str) -> StoredFinding:
-    """Return that problem. Its id depends only on the host, so a repetition is the same problem."""
-    return replace(sentence_finding(Subject(Topic.CLIENT, host), says), problem_id=cut_off_id(host))
-
-
 def keys_of(user: str) -> Subject:
     """Return the subject for the keys that a crypto user lists."""
     return Subject(Topic.KEYS, user.lower())
 
 
 def sentence_finding(subject: Subject, says: str, cause: str = "") -> StoredFinding:
-    """Return a finding that consists of a sentence only, which is part of its id. One about a host is that host's."""
-    finding = StoredFinding(subject=subject, problem_id=" ".join((*subject, says)), says=says, cause=cause)
+    """Return a finding that consists of a sentence only, for a subject that is a single test."""
+    problem_id = " ".join((*subject, says))
+    finding = StoredFinding(subject=subject, problem_id=problem_id, says=says, cause=cause, needs_sighting=False)
     if subject.topic in HOST_TOPICS:
         return replace(finding, name=subject.name, whose=Whose.HOST)
     return finding

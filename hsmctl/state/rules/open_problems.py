@@ -1,8 +1,8 @@
 """Derives a cluster's unresolved problems from its stored observations, for `status`, the UI and safety checks.
 
 The observations are replayed in the order of storage (`position`). A finding opens a problem. Only a later observation
-with evidence closes it: the thing was seen to be correct or deleted, its owner or cluster is gone, or an operator
-dismissed the problem. Age makes a problem unknown, never OK. `ownership.py` says whose observations count.
+with evidence closes it: its test has passed, the thing was seen to be deleted, its owner or cluster is gone, or an
+operator dismissed the problem. Age makes a problem unknown, never OK. `ownership.py` says whose observations count.
 
 For example, a key is reported to be on one HSM only, and that HSM is replaced. All HSMs now agree, but the key is gone,
 so the problem stays open. It is VANISHED at first, and LOST once the audit logs show no deletion.
@@ -117,10 +117,10 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
         return earlier
     if earlier and finding.is_new and earlier.finding.is_partial and not earlier.finding.is_new:
         return earlier  # a key that was reported as missing does not become new
-    is_incomplete = finding.subject not in observation.scope.subjects
+    is_incomplete = finding.subject not in observation.scope.subjects and not finding.is_about_host
     if earlier and is_incomplete and not finding.is_partial and finding.cause != earlier.finding.cause:
         return earlier  # the earlier cause may be on an HSM that it did not reach
-    if observation.scope.method is Method.READING:
+    if observation.scope.method is Method.READING and not (earlier and _is_outvoted(earlier.reading, finding)):
         return replace(problem, reading=finding, read_in=observation)
     if earlier is None or earlier.vanished_in or earlier.finding.is_partial != finding.is_partial:
         return problem
@@ -129,21 +129,26 @@ def _problem_when_found(finding: StoredFinding, observation: Observation, earlie
     return problem
 
 
+def _is_outvoted(reading: StoredFinding | None, later: StoredFinding) -> bool:
+    """Return whether a later reading calls the odd value of a key the usual one, since new HSMs have got it too."""
+    if reading is None or reading.is_partial or later.is_partial:
+        return False
+    return bool({*reading.hsms} & {*later.holders}) and bool({*reading.holders} & {*later.hsms})
+
+
 def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> OpenProblem | None:
     """Return the problem after an observation that did not report it, or None if that closes it.
 
     `observation.follows` is the newest position that was stored when its command began. A command that began before the
     problem was stored may have read an older state, so it changes nothing.
 
-    Without a sighting, the problem is closed if the observation covered its subject. That does not apply to one key or
-    user (`can_be_lost`), whose absence may be a loss.
+    Without a sighting the problem stays open, unless its subject is a single test, which the observation has covered.
 
     DELETION_SENT, a deletion by hsmctl, is only noted, because it may not have reached every HSM. It is ignored if the
     key or user had vanished before, since it cannot explain that.
 
     ABSENT (no longer listed) marks the key or user as vanished. NO_DELETION (no longer listed, and the audit logs have
-    no deletion) also marks it as lost. Both close the problem instead if the key was only being copied (`is_new`), or
-    if hsmctl had sent its deletion.
+    no deletion) also marks it as lost. Both close the problem instead if hsmctl had sent its deletion.
     """
     finding = problem.finding
     if has_lapsed(finding, observation.at - problem.found_in.at):
@@ -152,15 +157,15 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
         return problem
     sighting = observation.sightings.get(finding.problem_id)
     if sighting is None:
-        is_in_order = covers(observation, finding) and not finding.can_be_lost
+        is_in_order = covers(observation, finding) and not (finding.needs_sighting or finding.can_be_lost)
         return None if is_in_order else problem
     if sighting is Sighting.DELETION_SENT:
         return problem if problem.vanished_in else replace(problem, deleted_in=observation)
-    if sighting not in (Sighting.ABSENT, Sighting.NO_DELETION) or finding.is_new or problem.deleted_in:
+    if sighting not in (Sighting.ABSENT, Sighting.NO_DELETION) or problem.deleted_in:
         return None
     if sighting is Sighting.NO_DELETION:
         problem = replace(problem, lost_in=problem.lost_in or observation)
-    return replace(problem, vanished_in=problem.vanished_in or observation)
+    return replace(problem, finding=replace(finding, is_new=False), vanished_in=problem.vanished_in or observation)
 
 
 def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> ProblemStanding:

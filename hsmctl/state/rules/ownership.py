@@ -1,11 +1,12 @@
 """Decides from whose a finding is who sees it, and what closes it.
 
-A finding of the cluster or of a client host goes to the whole team, and any check that covers its subject closes it.
+A finding of the cluster or of a client host goes to the whole team, and anybody's passed test closes it.
 
 Two kinds *belong to this machine*: its own lack of access, and a fault of the host `local`. Only this machine's checks
 close them, and the team's file does not get them. For `local` it gets a *notice* instead: a finding about a host with
 this machine's name. No check covers that host, also none of release 0.7.0, so the notice stays until this machine takes
-it back. A CI runner never returns, so a notice lapses after a day.
+it back. A CI runner never returns, so a notice lapses after a day. If a new machine has only failed to connect, the
+fault was probably not its own, and anybody's next connection to every HSM ends the notice.
 
 The cause of a silent host cannot be told, and earlier releases did not say whose a finding is. For those, `is_excused`
 weighs what other machines have seen.
@@ -13,7 +14,7 @@ weighs what other machines have seen.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import datetime, timedelta
 
@@ -21,6 +22,10 @@ from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, Observation, Sto
 
 TRUSTED_FOR = timedelta(hours=1)
 """How long a check that saw enough outweighs that another machine got no answer."""
+FROM_NEW_MACHINE = "new machine"
+"""The cause of the notice that a new state folder has only failed to connect."""
+OTHER_MACHINES = "other-machines"
+"""The name that dismisses all notices."""
 _LOCAL = "local"
 """The name under which the settings of every machine can list that machine as a client host."""
 
@@ -69,6 +74,16 @@ def covers(observation: Observation, finding: StoredFinding) -> bool:
     return is_own_attempt and failed_attempt(finding.subject) in subjects
 
 
+def was_found_here(finding: StoredFinding, found_in: Observation, context: str) -> bool:
+    """Return whether this machine has made a finding, with the settings of the context that has this name."""
+    return not found_in.is_received and bool(finding.context) and finding.context == context
+
+
+def is_of_retired_host(finding: StoredFinding, found_in: Observation, context: str, clients: Collection[str]) -> bool:
+    """Return whether the settings that have found a host's problem no longer give that host to the cluster."""
+    return finding.is_about_host and finding.name not in clients and was_found_here(finding, found_in, context)
+
+
 def has_lapsed(finding: StoredFinding, age: timedelta) -> bool:
     """Return whether a finding is another machine's notice about itself that nobody has confirmed for a day."""
     return bool(finding.machine) and age > RECENT
@@ -89,14 +104,18 @@ def is_excused(
     return finding.whose is Whose.HOST_OR_OBSERVER
 
 
-def for_team(observation: Observation, machine: str) -> Observation:
-    """Return an observation as the team's file gets it from the machine with this name."""
+def for_team(observation: Observation, machine: str, *, is_new: bool = False) -> Observation:
+    """Return an observation as the team's file gets it from the machine with this name.
+
+    Args:
+        is_new: Whether the machine's state folder was new, and had never connected to the cluster.
+    """
     shared = [finding for finding in observation.findings if not belongs_to_this_machine(finding)]
-    notices = [_notice(finding, machine) for finding in observation.findings if _is_about_local(finding)]
+    notices = [_notice(finding, machine, is_new=is_new) for finding in observation.findings if _is_about_local(finding)]
     return replace(observation, findings=(*shared, *notices))
 
 
-def _notice(finding: StoredFinding, machine: str) -> StoredFinding:
+def _notice(finding: StoredFinding, machine: str, *, is_new: bool) -> StoredFinding:
     host = f"{_LOCAL}@{machine}"
     return replace(
         finding,
@@ -104,6 +123,7 @@ def _notice(finding: StoredFinding, machine: str) -> StoredFinding:
         problem_id=f"{finding.problem_id}@{machine}",
         says=f"on {machine}, {finding.says}",
         name=host,
+        cause=FROM_NEW_MACHINE if is_new and finding.is_about_connection else finding.cause,
         machine=machine,
     )
 

@@ -23,5 +23,6 @@ def password_observation(user: str, doubtful_hsms: tuple[str, ...], now: datetim
         name=user,
         cause=PARTIAL_PASSWORD,
         hsms=doubtful_hsms,
+        needs_sighting=False,
     )
     return Observation(at=now, scope=Scope(subjects=frozenset({subject})), findings=(finding,) if doubtful_hsms else ())

@@ -42,6 +42,8 @@ class SeenHsm:
     last_seen: datetime
     joined_after: datetime | None = None
     """The last reading in which it did not work yet; None if it has worked in all."""
+    degraded_at: datetime | None = None
+    """The last reading in which AWS reported it as DEGRADED."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +65,14 @@ class Roster:
             if hsm.state is HsmState.CREATE_IN_PROGRESS or is_new_successor:
                 joined_after = now
             sightings.append(
-                SeenHsm(hsm_id=hsm.hsm_id, eni_id=hsm.eni_id, first_seen=now, last_seen=now, joined_after=joined_after)
+                SeenHsm(
+                    hsm_id=hsm.hsm_id,
+                    eni_id=hsm.eni_id,
+                    first_seen=now,
+                    last_seen=now,
+                    joined_after=joined_after,
+                    degraded_at=now if hsm.is_degraded_member else None,
+                )
             )
         empty_at = None if cluster.member_count else now
         return self.merged(Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at))._without_old(now)
@@ -82,6 +91,7 @@ class Roster:
                 first_seen=min(seen.first_seen, known.first_seen),
                 last_seen=max(seen.last_seen, known.last_seen),
                 joined_after=_latest(seen.joined_after, known.joined_after),
+                degraded_at=_latest(seen.degraded_at, known.degraded_at),
             )
         return Roster(
             hsms=tuple(sorted(by_id.values(), key=lambda seen: (seen.first_seen, seen.joined_after or NEVER))),

@@ -93,13 +93,26 @@ def _lines(shown: StatusShown, page: Page) -> Iterator[str]:
     if problems := list(_problem_texts(shown, page)):
         yield ""
         yield from problem_lines(problems)
-    closing_lines = []
+    closing_lines = [
+        "If it is already fixed: " + Command("sync check", cluster=cluster.cluster_id)
+        for cluster in shown.clusters
+        if any(_may_be_fixed(finding, page) for finding in cluster.findings)
+    ]
     if not page.wide and any(row.finding.evidence or row.finding.next_steps for row in listed):
         closing_lines.append(MORE_IN_WIDE)
     if shown.not_asked:
         closing_lines.append(shown.not_asked)
     if closing_lines:
         yield from ("", *closing_lines)
+
+
+def _may_be_fixed(finding: StatusFindingRow, page: Page) -> bool:
+    """Return whether an earlier check has found a problem of users or logins whose step would not see a repair."""
+    is_stored = finding.at is not None and page.now - finding.at >= _CURRENT
+    needs_sync_check = finding.topic == StatusTopic.USERS or finding.cause == Cause.LOGIN_REFUSED
+    commands = (step.command for step in finding.next_steps if step.due and isinstance(step.command, Command))
+    is_advised = any(command.verb in ("sync check", "sync dismiss") for command in commands)
+    return is_stored and needs_sync_check and finding.certainty is not None and not is_advised
 
 
 def _certificate_lines(cluster: ClusterStatusRow, page: Page) -> Iterator[str]:

@@ -5,9 +5,7 @@ There are three kinds of evidence. The analysis of the AWS network configuration
 configuration, such as outdated HSM addresses.
 
 A stored problem becomes unknown after a day (`RECENT`; its `standing` is then OLD), because nobody has seen it since.
-It is dropped if `is_host_gone`: the host now belongs to another cluster, or the settings do not know it and the problem
-is over a day old. A symptom is left out if its cause is reported: a failed probe of an unhealthy HSM is not a second
-problem.
+A symptom is left out if its cause is reported: a failed probe of an unhealthy HSM is not a second problem.
 """
 
 from __future__ import annotations
@@ -20,6 +18,7 @@ from hsmctl.base.evidence import Grade, Ok
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import list_names
 from hsmctl.cluster.rules.client_ownership import STRANDED
+from hsmctl.cluster.rules.host_tests import is_about_addresses
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import configure_command
@@ -27,8 +26,9 @@ from hsmctl.net.rules.finding import Invisible, NetFinding, NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
-from hsmctl.state.rules.open_problems import ProblemStanding
+from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding, unclosed_problems
 from hsmctl.status.rules.facts import ClientReach, Facts
+from hsmctl.status.rules.host_problems import dismissal_if_untested, host_problems, is_host_gone
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
@@ -190,7 +190,15 @@ def failed_probes(facts: Facts) -> list[PastProbe]:
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:
     """Yield the last probes of the active HSMs' addresses. A path that failed before a replacement is unknown."""
     addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
-    probes = [probe for probe in past_probes(facts.observations) if not facts.is_host_gone(probe.client, probe.at)]
+    gone = {
+        problem.finding.subject for problem in unclosed_problems(facts.observations) if is_host_gone(problem, facts)
+    }
+    hosts_of_others = facts.context_clients - facts.clients
+    probes = [
+        probe
+        for probe in past_probes(facts.observations)
+        if probe.subject not in gone and probe.client not in hosts_of_others
+    ]
     yield from (probe for probe in probes if probe.address in addresses.get(probe.hsm_id, ()))
     for probe, successor in inherited_failures(probes, facts.situation.roster, facts.cluster).items():
         why = f"{probe.why} (tested before AWS replaced {probe.hsm_id})"
@@ -212,11 +220,13 @@ def judge_addresses(facts: Facts) -> Iterator[Problem]:
         return  # the addresses are about to change
     if not existing_hsms(facts.cluster):
         return  # a parked cluster has no addresses to configure
-    for open_problem in facts.open_problems:
+    worst_by_host: dict[str, OpenProblem] = {}
+    for open_problem in host_problems(facts):
         stored = open_problem.finding
-        client = stored.subject.name
-        if stored.subject.topic is not Topic.ADDRESSES or facts.is_host_gone(client, open_problem.found_in.at):
-            continue
+        if is_about_addresses(stored) and (stored.cause == STRANDED or stored.name not in worst_by_host):
+            worst_by_host[stored.name] = open_problem
+    for client, open_problem in worst_by_host.items():
+        stored = open_problem.finding
         is_stranded = stored.cause == STRANDED
         has_other_hosts = facts.has_hosts_beside(client)
         problem = Problem(
@@ -225,7 +235,7 @@ def judge_addresses(facts: Facts) -> Iterator[Problem]:
             cause=Cause.CLIENT_SETUP,
             brief="no valid address" if is_stranded else "client outdated",
             says=stored.says,
-            about=" ".join(stored.subject),
+            about=f"{Topic.ADDRESSES} {client}",
             client=client,
             as_of=open_problem.found_in.at,
             remedy=Remedy(
@@ -234,7 +244,7 @@ def judge_addresses(facts: Facts) -> Iterator[Problem]:
         )
         if open_problem.standing is ProblemStanding.OLD:
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, remedy=Remedy(fix=check_fix(facts, client)))
-        yield problem
+        yield replace(problem, remedy=replace(problem.remedy, suggestion=dismissal_if_untested(open_problem, facts)))
 
 
 def check_fix(facts: Facts, client: str) -> Fix:
@@ -284,10 +294,10 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
         return
     if facts.situation.roster.awaited_successors(facts.cluster, facts.at):
         return
-    for open_problem in facts.open_problems:
+    for open_problem in host_problems(facts):
         stored = open_problem.finding
         client = stored.subject.name
-        if stored.subject.topic is not Topic.AVAILABILITY or facts.is_host_gone(client, open_problem.found_in.at):
+        if stored.subject.topic is not Topic.AVAILABILITY:
             continue
         problem = Problem(
             topic=StatusTopic.REACH,
@@ -306,4 +316,6 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
                 add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
                 suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
                 problem = replace(problem, remedy=replace(problem.remedy, suggestion=suggestion))
+        if dismissal := dismissal_if_untested(open_problem, facts):
+            problem = replace(problem, remedy=replace(problem.remedy, suggestion=dismissal))
         yield problem

@@ -29,7 +29,7 @@ from hsmctl.cluster.rules.past_drills import PastDrill, unresolved_failure
 from hsmctl.cluster.rules.planned_change import PlannedChange
 from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.password.rules.stored_password import StoredPassword
-from hsmctl.state.rules.observation import RECENT, Memory, Observation
+from hsmctl.state.rules.observation import Memory, Observation
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.state.rules.roster import Roster
 from hsmctl.status.rules.problem import Problem
@@ -97,6 +97,7 @@ class Facts:
     """The numbers of HSMs and zones that the settings ask for."""
     section: ClusterSection = field(default_factory=lambda: ClusterSection(CLUSTER_ID))
     """The section of the configuration for this cluster, which suggested `config set` commands name."""
+    context_name: str = ""
     clients: frozenset[str] = frozenset()
     """The names of the clients that the settings assign to this cluster."""
     context_clients: frozenset[str] = frozenset()
@@ -116,6 +117,8 @@ class Facts:
     """Whether the cluster has no client host to list keys, and its settings accept that."""
     refused_passwords: Mapping[str, StoredPassword] = field(default_factory=dict)
     """For each user whose password an earlier check found refused, where the settings read it now."""
+    other_passwords: frozenset[str] = frozenset()
+    """The users whose password was refused elsewhere, and for whom these settings have another one."""
     password_command: str = ""
     """The command that stores the passwords which the last check lacked to list all keys."""
     price_per_hour: Decimal | None = None
@@ -225,16 +228,6 @@ class Facts:
     def has_hosts_beside(self, client: str) -> bool:
         """Return whether a client is one of several hosts of the cluster."""
         return client in self.client_hosts and len(self.client_hosts) > 1
-
-    def is_host_gone(self, client: str, seen_at: datetime) -> bool:
-        """Return whether a stored problem of a client no longer concerns this cluster.
-
-        That is so if the client now belongs to another cluster, or if the settings do not know it and `seen_at` is over
-        a day ago.
-        """
-        if client in self.clients:
-            return False
-        return client in self.context_clients or self.at - seen_at > RECENT
 
     def is_unhealthy(self, hsm_id: str) -> bool:
         """Return whether CloudWatch's last value says that the HSM is unhealthy."""

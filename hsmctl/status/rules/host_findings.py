@@ -6,15 +6,15 @@ fault in three components is one problem.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.evidence import Failed
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.fix import Fix
-from hsmctl.host.rules.client_check import NOT_STARTED, ClientAspect, ClientFinding, is_library_unseen
+from hsmctl.host.rules.client_check import ClientAspect, ClientFinding
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic, unread_problem
@@ -23,18 +23,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 _MAY_BE_INTENDED = (ClientAspect.AVAILABILITY, ClientAspect.TUNNEL)
 """Aspects whose warnings count as OK, because they can be deliberate and no setting could say so. They are the SDK's
 key availability check, and a connection through a forwarded port."""
-
-
-def without_rechecked(problems: Iterable[Problem], facts: Facts) -> list[Problem]:
-    """Leave out the stored problems with the set-up of client hosts that have just been checked again."""
-
-    def is_rechecked(problem: Problem) -> bool:
-        outcome = (facts.client_checks or {}).get(problem.client)
-        if problem.cause is not Cause.CLIENT_SETUP or not isinstance(outcome, Ok):
-            return False
-        return not (NOT_STARTED in problem.says and is_library_unseen(outcome.value))
-
-    return [problem for problem in problems if not is_rechecked(problem)]
 
 
 def judge_client_checks(facts: Facts, blocked_hosts: Collection[str]) -> Iterator[Problem]:

@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import Command
-from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.fix import NO_FIX
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.host_problems import dismissal, step_for_unknown_host
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.next_steps import (
     Steps,
@@ -52,7 +52,8 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
             repair = repair_of_finding(finding, situation) if len(advised_problems) < MOST_DETAILED else None
             advised_problems.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
         elif _is_about_unknown_host(problem, facts):
-            advised_problems.append(_with_dismissal(problem, facts))
+            suggestion = step_for_unknown_host(problem.client, facts)
+            advised_problems.append(replace(problem, remedy=Remedy(suggestion=suggestion)))
         else:
             advised_problems.append(_with_hsm_steps(problem, situation, facts))
     key_steps = [problem.remedy.steps for problem in advised_problems if _needs_hold(problem)]
@@ -76,6 +77,11 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
         return problem
     first_step, *_, check = finding.steps
+    if finding.listed_by in facts.other_passwords:
+        says = f"This context reads another password of {finding.listed_by}. Correct the refused one where it is used"
+        says += ", and check again from there. If nothing uses it any more, dismiss the problem."
+        dismiss = NextStep(StepAction.REPAIR, "", says, dismissal(facts, finding.listed_by))
+        return replace(problem, sync_finding=replace(finding, steps=(dismiss,)))
     if first_step.command == reset_command(finding.listed_by):  # the password may be right
         return problem
     stored_password = facts.refused_passwords.get(finding.listed_by)
@@ -93,22 +99,6 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
 def _is_about_unknown_host(problem: Problem, facts: Facts) -> bool:
     """Return whether a problem is about a host that this cluster's settings lack, so that it cannot be fixed here."""
     return problem.cause in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED) and problem.client not in {*facts.clients, LOCAL}
-
-
-def _with_dismissal(problem: Problem, facts: Facts) -> Problem:
-    """Suggest dismissing a host's problem. A person decides, because a colleague's context may still have the host.
-
-    Another machine's problem with itself gets no command: here, `local` would be the wrong host.
-    """
-    for stored in facts.open_problems:
-        if stored.finding.machine and stored.finding.name == problem.client:
-            says = (
-                f"check the client on {stored.finding.machine} itself; unless it is found again, this ends after a day"
-            )
-            return replace(problem, remedy=Remedy(suggestion=Fix(says=says)))
-    dismiss = Command("sync dismiss", problem.client, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
-    says = f"this context has no client {problem.client}; if that host is gone for good, dismiss its problems"
-    return replace(problem, remedy=Remedy(suggestion=Fix(says=says, command=dismiss)))
 
 
 def _needs_hold(problem: Problem) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from hsmctl.base.evidence import Failed, Ok
+from hsmctl.cluster.rules.host_tests import is_about_addresses
 from hsmctl.net.rules.finding import Invisible, NetVerdict
 from hsmctl.net.rules.links import LinkState
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -136,8 +137,8 @@ def _unseen_subjects(facts: Facts, findings: Sequence[Problem]) -> Iterator[tupl
         measured = {finding.about for finding in findings if finding.measurement.usage}
         yield from ((StatusTopic.CAPACITY, limit) for limit in _MEASURED_LIMITS if limit not in measured)
     if not all(hsm.state.settled for hsm in facts.cluster.hsms):  # the hosts' addresses are not judged meanwhile
-        subjects = (problem.finding.subject for problem in facts.open_problems)
-        yield from ((StatusTopic.REACH, " ".join(subject)) for subject in subjects if subject.topic is Topic.ADDRESSES)
+        hosts = (problem.finding.name for problem in facts.open_problems if is_about_addresses(problem.finding))
+        yield from ((StatusTopic.REACH, f"{Topic.ADDRESSES} {host}") for host in hosts)
     if isinstance(facts.reach, Ok):
         causes = facts.reach.value.causes
         # Workers that stop because they are blocked have mended nothing.

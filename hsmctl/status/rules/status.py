@@ -20,7 +20,8 @@ from typing import TypeVar
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
-from hsmctl.state.rules.observation import Memory, Method, Topic, cut_off_id
+from hsmctl.cluster.rules.host_tests import connection_test, every_hsm_test
+from hsmctl.state.rules.observation import Memory, Method, Topic
 from hsmctl.status.rules.causes import link_consequences
 from hsmctl.status.rules.certificate_findings import judge_certificates
 from hsmctl.status.rules.client_findings import (
@@ -53,7 +54,7 @@ from hsmctl.status.rules.fact_findings import (
     judge_sessions,
 )
 from hsmctl.status.rules.facts import Comparison, Facts
-from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks, without_rechecked
+from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.sources import BlindSpot, blind_spots
@@ -167,17 +168,16 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     stored_problems = list(judge_open_problems(facts))
     path_findings = _judge_source(facts.reach, StatusTopic.REACH, "reach", partial(judge_reach, cluster.cluster_id))
     blocked_hosts = {path.client for path in path_findings if path.severity is StatusSeverity.CRITICAL}
-    stored_problems = without_rechecked(stored_problems, facts)
     client_problems = [
         *judge_probes(facts),
-        *without_rechecked(judge_addresses(facts), facts),
+        *judge_addresses(facts),
         *judge_client_checks(facts, blocked_hosts),
     ]
     # A client that misses HSMs is a symptom if one of these says why.
     clients_with_problems = blocked_hosts | {
         problem.client for problem in client_problems if problem.severity is not StatusSeverity.OK
     }
-    explained_ids = set(map(cut_off_id, blocked_hosts))
+    explained_ids = {test(host).problem_id for host in blocked_hosts for test in (connection_test, every_hsm_test)}
     stored_problems = [problem for problem in stored_problems if problem.discriminator not in explained_ids]
 
     parking = facts.parking
@@ -214,7 +214,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     yield from client_problems
     explained_clients = clients_with_problems | {problem.client for problem in stored_problems}
     yield from (problem for problem in judge_skipped_hosts(facts) if problem.client not in explained_clients)
-    yield from without_rechecked(judge_availability(facts), facts)
+    yield from judge_availability(facts)
     yield from _judge_source(facts.sessions, StatusTopic.CAPACITY, "sessions", partial(judge_sessions, facts))
     yield from judge_capacity(facts)
     yield from judge_hsm_type(cluster, facts.at)

@@ -26,16 +26,18 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import duration, list_names, pluralize
 from hsmctl.base.text_format import short_label as shortened
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts
+from hsmctl.cluster.rules.host_tests import FAILED_CHECK, is_about_addresses
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.lost_keys import is_lost_key
-from hsmctl.state.rules.observation import Method, Topic, cut_off_id
+from hsmctl.state.rules.observation import HOST_TOPICS, Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.state.rules.ownership import is_excused
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
+from hsmctl.status.rules.host_problems import dismissal_if_untested, host_problems
 from hsmctl.status.rules.lost_key_findings import judge_lost_keys
 from hsmctl.status.rules.password_findings import partial_password_problem
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
@@ -337,22 +339,23 @@ def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: s
 def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     """Yield the stored problems with keys, users, policies and client set-ups.
 
-    Addresses, key availability and probes are left to `client_findings.py`. Hosts that no longer belong to the cluster
-    are skipped, and so is a user that is only locked, if the setting `retired_users` says that it is meant to be.
+    Addresses, key availability and probes are left to `client_findings.py`. A user that is only locked is skipped,
+    if the setting `retired_users` says that it is meant to be.
     """
     yield from judge_lost_keys(facts)
+    for problem in host_problems(facts):
+        if problem.finding.subject.topic is Topic.CLIENT and not is_about_addresses(problem.finding):
+            yield _convert_sentence(problem, facts)
     reported_identities: set[Hashable] = set()
     keys_without_details = []
     for problem in facts.open_problems:
         stored = problem.finding
-        if stored.subject.topic in (Topic.ADDRESSES, Topic.AVAILABILITY, Topic.PROBE) or _is_about_check(problem):
+        if stored.subject.topic in (*HOST_TOPICS, Topic.PROBE) or _is_about_check(problem):
             continue
         if stored.cause == PARTIAL_PASSWORD:
             yield partial_password_problem(problem, facts.cluster.cluster_id)
             continue
-        if is_lost_key(stored) or _is_repeated(problem, facts):
-            continue
-        if stored.subject.topic is Topic.CLIENT and facts.is_host_gone(stored.name, problem.found_in.at):
+        if is_lost_key(stored):
             continue
         if stored.subject.topic is Topic.LOGIN and stored.subject.name in facts.accepted_users:
             continue  # no check needs this login any more, so none could close it
@@ -373,18 +376,6 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
         yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
-
-
-def _is_repeated(problem: OpenProblem, facts: Facts) -> bool:
-    """Return whether a host is cut off, and the failure of that check or another problem of the host says more."""
-    stored = problem.finding
-    if stored.problem_id != cut_off_id(stored.name):
-        return False
-    return any(
-        other.finding.subject == stored.subject or (other.found_in is problem.found_in and _is_about_check(other))
-        for other in facts.open_problems
-        if other.finding is not stored
-    )
 
 
 def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
@@ -435,10 +426,12 @@ def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
         return replace(problem, severity=StatusSeverity.PENDING, cause=Cause.COPYING, brief="new key", says_age=False)
-    if open_problem.standing is not ProblemStanding.CURRENT or open_problem.found_in.verdict in UNFINISHED_VERDICTS:
+    # A later sync check that fails through a host does not weaken what `client check` has found there.
+    is_of_client_check = stored.subject.topic is Topic.CLIENT and stored.needs_sighting and stored.cause != FAILED_CHECK
+    is_unfinished = open_problem.found_in.verdict in UNFINISHED_VERDICTS and not is_of_client_check
+    if open_problem.standing is not ProblemStanding.CURRENT or is_unfinished:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem
-    return replace(
-        problem, cause=Cause.CLIENT_SETUP, client=stored.name, remedy=Remedy(fix=check_fix(facts, stored.name))
-    )
+    remedy = Remedy(fix=check_fix(facts, stored.name), suggestion=dismissal_if_untested(open_problem, facts))
+    return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, remedy=remedy)

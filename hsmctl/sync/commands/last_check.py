@@ -14,6 +14,8 @@ from hsmctl.base.command import Command, join_text
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.text_format import age
 from hsmctl.cli.session import Session
+from hsmctl.cluster.rules.host_tests import is_shown_by
+from hsmctl.host.rules.client_check import ClientFinding
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Subject
 from hsmctl.state.rules.open_problems import open_problems
@@ -23,12 +25,18 @@ _MOST_NAMED = 3
 """How many open problems the line names."""
 
 
-def other_findings(session: Session, cluster: Cluster, shown_subjects: Collection[Subject]) -> str:
+def other_findings(
+    session: Session,
+    cluster: Cluster,
+    shown_subjects: Collection[Subject] = (),
+    shown_findings: Collection[ClientFinding] = (),
+) -> str:
     """Return one line with the last sync check and the open problems, each with its age.
 
     Args:
         shown_subjects: The parts of the cluster, such as its users, on which the command reports itself. Their problems
             are left out.
+        shown_findings: What the command reports about client hosts, which is left out too.
     """
     now = session.connection.clock.now()
     try:
@@ -42,7 +50,8 @@ def other_findings(session: Session, cluster: Cluster, shown_subjects: Collectio
             last_check += f": {check.says}"
     unresolved = {}
     for problem in open_problems(memory.observations, cluster, now):
-        if problem.finding.subject not in shown_subjects:
+        is_shown = any(is_shown_by(problem.finding, shown) for shown in shown_findings)
+        if problem.finding.subject not in shown_subjects and not is_shown:
             # The problem is worded anew for the present, unless only its sentence was stored.
             finding = current_finding(problem, cluster)
             says = finding.sentence if finding else problem.finding.says

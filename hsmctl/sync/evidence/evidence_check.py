@@ -36,6 +36,8 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.audit_logs import AuditLogs, LogRequest
 from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.cluster.host_problems import HostProblems
+from hsmctl.cluster.hsm_failures import HsmFailures
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.audit_log import WRITES
@@ -61,9 +63,10 @@ from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.certificates import count_stored
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
-from hsmctl.state.rules.open_problems import OpenProblem, open_problems
+from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclosed_problems
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
 from hsmctl.sync.evidence.new_hsms import new_hsms
+from hsmctl.sync.evidence.password_problems import PasswordProblems
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.listing.owner_passwords import password_command
@@ -89,6 +92,7 @@ from hsmctl.sync.rules.evidence.failure_owners import (
     whose_report,
     whose_search,
 )
+from hsmctl.sync.rules.evidence.host_results import host_results
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, key_ages, last_key_digests, listing_details
 from hsmctl.sync.rules.evidence.key_events import handle_of
 from hsmctl.sync.rules.evidence.key_location import MISSING
@@ -309,10 +313,12 @@ class EvidenceChecks(Service):
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
         report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
-        observation = observe_report(self._without_planned_addresses(cluster, report, began), problems, now)
+        observation = observe_report(report, problems, now)
+        observation = self._with_hosts(cluster, observation, report, memory, began, deadline)
+        observation = self.use(PasswordProblems).complete(cluster.cluster_id, observation, problems)
         missed_deletions = self.use(DeletionSearch).details(cluster, report.evidence, memory, deadline)
         observation = replace(
-            self.with_deletions(cluster.cluster_id, observation, problems, deadline),
+            self.with_deletions(cluster.cluster_id, observation, memory, deadline),
             details=listing_details(report.evidence, began, now) | missed_deletions,
             follows=memory.position,
             position=memory.position + timedelta.resolution,
@@ -321,7 +327,8 @@ class EvidenceChecks(Service):
             if vanished := self.find_vanished(cluster, (*memory.observations, observation), deadline):
                 report = judge(report.evidence, vanished)
                 report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
-            observation = as_sync_check(observation, report)
+            observation = as_sync_check(observation, report, problems)
+        observation = observation.in_context(self.context.name, [entry.name for entry in self.context.clients])
         evidence = report.evidence
         certificate_notes = self.use(CertificateNotes).observations_from_host_report(
             memory, evidence.anchors, evidence.host, evidence.client_certificate
@@ -335,6 +342,24 @@ class EvidenceChecks(Service):
             unresolved=tuple(problem.finding for problem in still_open),
         )
 
+    def _with_hosts(
+        self,
+        cluster: Cluster,
+        observation: Observation,
+        report: CoverageReport,
+        memory: Memory,
+        began: datetime,
+        deadline: float | None,
+    ) -> Observation:
+        """Add the tests that client hosts have passed or failed on the way."""
+        evidence = self._without_planned_addresses(cluster, report, began).evidence
+        open_findings = [problem.finding for problem in unclosed_problems(memory.observations)]
+        for results in host_results(evidence):
+            observation = replace(observation, findings=(*observation.findings, *results.failed))
+            observation = observation.with_sightings(results.sightings(open_findings))
+        moot_problems = self.use(HostProblems).moot_problems(cluster, memory, evidence.unhealthy, deadline)
+        return observation.with_sightings(moot_problems)
+
     def _roster_notes(self, cluster: Cluster, memory: Memory, observation: Observation) -> tuple[Observation, ...]:
         """Return the roster for the team, if the observation is stored in any case, so that it costs no request."""
         if not (observation.verdict or observation.findings):
@@ -342,7 +367,7 @@ class EvidenceChecks(Service):
         return (self.connection.rosters.of(cluster).with_notes(memory.observations).note(observation.at),)
 
     def with_deletions(
-        self, cluster_id: str, observation: Observation, problems: Sequence[OpenProblem], deadline: float | None
+        self, cluster_id: str, observation: Observation, memory: Memory, deadline: float | None
     ) -> Observation:
         """Search the audit logs for keys and users that had a problem and are no longer listed.
 
@@ -350,14 +375,24 @@ class EvidenceChecks(Service):
         unknown. The logs are read once for each period from the check that last found a problem (`found_in`) to the
         first check that missed its key or user (`vanished_in`).
 
-        No search is needed for a key that was only being copied (`is_new`), or whose deletion hsmctl sent itself
-        (`deleted_in`): its absence closes the problem.
+        No search is needed if hsmctl sent the deletion itself (`deleted_in`). Nor is one for a new key, which was
+        short-lived unless it may have gone with a failed HSM.
         """
         sightings = dict(observation.sightings)
         absent_by_period: dict[tuple[datetime, datetime], list[OpenProblem]] = {}
-        for problem in problems:
-            is_absent = sightings.get(problem.finding.problem_id) is Sighting.ABSENT
-            if is_absent and not (problem.finding.is_new or problem.deleted_in):
+        has_failed_hsm_left = cache(partial(self._has_failed_hsm_left, cluster_id, memory, deadline))
+        for problem in unclosed_problems(memory.observations):
+            finding = problem.finding
+            if (
+                sightings.get(finding.problem_id) is not Sighting.ABSENT
+                or problem.deleted_in
+                or not finding.can_be_lost
+            ):
+                continue
+            left_ids = frozenset(problem.found_in.scope.hsms).difference(observation.scope.hsms)
+            if finding.is_new and not (left_ids and has_failed_hsm_left(left_ids, problem.found_in.at)):
+                sightings[finding.problem_id] = Sighting.DELETED
+            else:
                 missed_in = problem.vanished_in or observation
                 absent_by_period.setdefault((problem.found_in.at, missed_in.at), []).append(problem)
         for (seen_at, missed_at), absent_problems in absent_by_period.items():
@@ -375,6 +410,18 @@ class EvidenceChecks(Service):
                 if sighting := logged_sighting(problem, logs, observation):
                     sightings[problem.finding.problem_id] = sighting
         return replace(observation, sightings=sightings)
+
+    def _has_failed_hsm_left(
+        self, cluster_id: str, memory: Memory, deadline: float | None, left_ids: frozenset[str], since: datetime
+    ) -> bool:
+        """Return whether one of these former HSMs has failed, or may have. A maintenance takes only healthy ones."""
+        try:
+            cluster = self.account.find_in_any_region(cluster_id)
+            records = self.use(HsmFailures).records(cluster, left_ids, since, memory.observations, deadline)
+        except HsmctlError as error:
+            _logger.info("the health of former HSMs was not read: %s", error)
+            return True
+        return any(record.has_failed_since(since) for record in records.values())
 
     def find_vanished(
         self, cluster: Cluster, observations: Sequence[Observation], deadline: float | None

@@ -29,6 +29,7 @@ from hsmctl.state.rules.certificates import (
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems, unclosed_problems
+from hsmctl.state.rules.ownership import OTHER_MACHINES
 from hsmctl.sync.removing.holds import check_reason
 
 
@@ -129,6 +130,8 @@ def _dismissal_names(finding: StoredFinding) -> list[str]:
     """Return the names by which the operator can dismiss a finding; the first is the one to show."""
     if is_lost_key(finding):
         return [finding.name, finding.cause]
+    if finding.machine:
+        return [finding.name, OTHER_MACHINES]
     if finding.subject.topic is Topic.LOGIN:
         return [finding.subject.name]
     if finding.subject.topic is Topic.CHECK or not finding.name:

@@ -31,6 +31,7 @@ from hsmctl.connection import Service
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.password_problems import PasswordProblems
 from hsmctl.sync.replicas.further_users import FurtherUsers
 from hsmctl.sync.replicas.key_coverage import KeyCoverage
 from hsmctl.sync.rules.checking.history import history_scope
@@ -268,7 +269,8 @@ class ReplicaChecks(Service):
             return replace(report, observation=observe_tokens(report, now))
         problems = unclosed_problems(memory.observations)
         observation = observe_hsms(report, listed, users, problems, now, every_hsm=every_hsm)
-        observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, problems, deadline)
+        observation = self.use(EvidenceChecks).with_deletions(cluster_id, observation, memory, deadline)
+        observation = self.use(PasswordProblems).complete(cluster_id, observation, problems)
         return replace(report, observation=observation)
 
     def _new_keys(self, report: Report, made_at: Mapping[Identity, datetime]) -> Mapping[Identity, datetime]:

@@ -59,6 +59,8 @@ class _Console(MemoryConsole):
         self.view.anchors = {"0x01": ("anchor", set(hsm_ids))}
         if "anchor" in cluster.policy_faults:
             self.view.anchors = {"0x01": ("anchor", set(hsm_ids[1:]))}
+        if "no anchor" in cluster.policy_faults:
+            self.view.anchors = {}
         if "quorum" in cluster.policy_faults:
             self.view.disputed = {"user"}
         super().__init__(self.view, cluster.cluster_id, cluster.host)

@@ -41,6 +41,8 @@ class CloudWatch:
         return {hsm_id: self._series(cluster_id, hsm_id, metric, start, end) for hsm_id, cluster_id in hsms.items()}
 
     def samples_of_day(self, cluster_id, hsm_ids, metric, day):
+        if "metrics denied" in self._cloud.obstacles:
+            raise Denied("cloudwatch:GetMetricData", "not authorized")
         start = (day - moment(0)).total_seconds()
         highest = {}
         for hsm_id in hsm_ids:
@@ -124,7 +126,7 @@ class CloudWatch:
         habit = crc32(hsm_id.encode()) * self._is_late
         now = self._clock.monotonic()
         first_minute = int(max(start, hsm.measured_from) // MINUTE) + 1
-        last_minute = int(min(end, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
+        last_minute = int(min(end, hsm.left_at + 2 * MINUTE, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
         samples = []
         for minute in range(first_minute, last_minute + 1):
             changes = bisect_right(hsm.counts, minute * MINUTE + habit % 59, key=itemgetter(0))

@@ -6,6 +6,7 @@ import shutil
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache
+from types import SimpleNamespace
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from support.aws.memory_secrets import MemorySecrets
@@ -23,12 +24,16 @@ from hsmctl.base.errors import Denied, DeviceError, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.host.rules.client_check import Component, TlsPair
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.host.rules.skipped_hosts import HostDown
 
 FIRST_HOST = "orders-host"
 SECOND_HOST = "orders-spare"
 LOCAL = "local"
 _TWENTY_YEARS = (-30, 7300)
+_CERTIFICATE = "/client.crt"
+_WRONG_PAIR = TlsPair("/app.crt", "/app.key")
 
 
 @cache
@@ -41,12 +46,19 @@ def _cluster_certificate():
     return _authority("customer").sign(certificates.csr(ec.generate_private_key(ec.SECP256R1())), NOW, _TWENTY_YEARS)
 
 
+@cache
+def _client_certificate():
+    return _authority("clients").sign(certificates.csr(ec.generate_private_key(ec.SECP256R1())), NOW, _TWENTY_YEARS)
+
+
 @dataclass
 class TrueHost:
     cluster: TrueCluster
     addresses: tuple[str, ...]
     faults: set[str] = field(default_factory=set)
-    """Any of `wrong CA`, `library`, `no route`, `one route` and `silent`."""
+    """Any of `wrong CA`, `library`, `no library`, `no route`, `one route`, `silent`, and those in `_library_of`."""
+    library_addresses: tuple[str, ...] | None = None
+    """None if the library has those of cloudhsm-cli."""
 
     @property
     def ca(self):
@@ -62,6 +74,8 @@ class Team:
         self.setting = setting
         self.folder = walk.machines[0].folder.parent
         self.orders, self.billing = walk.clusters
+        self.enforcement = ""
+        """What the HSMs answer about mutual TLS, for which every host has a certificate; empty without it."""
         self.secrets = MemorySecrets()
         self.secrets.secrets = {f"hsm/{user}": {"AWSCURRENT": ADMIN_PASSWORD} for user in ("admin", *USERS)}
         clusters = {FIRST_HOST: self.orders, SECOND_HOST: self.orders, self.billing.host: self.billing}
@@ -95,7 +109,7 @@ class Member(Machine):
         super().__init__(team.folder / name, cloud, team.bucket, MachineClock(cloud.timeline), USERS, team.setting)
         self.team = team
         self.lacks = set()
-        """Any of `SSH key`, `VPN`, `IAM role` and `right to read`."""
+        """Any of `SSH key`, `VPN`, `IAM role`, `right to read` and `the library's files`."""
         self.typed = ADMIN_PASSWORD
         self.hosts = dict(team.hosts)
         if is_client:
@@ -103,6 +117,7 @@ class Member(Machine):
         self.consoles = _Consoles(self)
         self.clients = _Clients(self)
         self.tokens.load = self._start_library
+        self.prober = _Prober(self)
         self.aws.client = lambda *_: team.secrets
         self.context = self._team_context()
 
@@ -178,6 +193,19 @@ class _DeniedMetrics:
         return refuse
 
 
+class _Prober:
+    def __init__(self, member):
+        self._member = member
+
+    def connect(self, name, deadline, **_):
+        return SimpleNamespace(true=self._member.reach(name), close=lambda: None)
+
+    def probe(self, host, target, deadline):
+        reached = host.true.cluster.reached[: -1 if "one route" in host.true.faults else None]
+        is_open = target.hsm_id in reached and "no route" not in host.true.faults
+        return ProbeResult(target=target, answer=ProbeAnswer.OPEN_TLS_SERVER if is_open else ProbeAnswer.TIMED_OUT)
+
+
 class _Consoles(ClientHosts):
     def __init__(self, member):
         usual = member.consoles
@@ -195,6 +223,10 @@ class _Consoles(ClientHosts):
         console.host = host
         console.view.addresses = true_host.addresses
         console.view.trusted_cas[host] = true_host.ca
+        if enforcement := self._member.team.enforcement:
+            console.view.enforced = enforcement
+            console.view.client_certificate = _CERTIFICATE
+            console.view.anchors = {"0x01": (_authority("clients").pem, set(console.view.hsms))}
         if not hsm_ids:
             console.hsms = console.users = _connect_to_none
         yield console
@@ -217,7 +249,18 @@ class _Clients(MemoryClients):
         self.hosts[host] = true_host.addresses
         self.cluster_id = true_host.cluster.cluster_id
         self.ca = true_host.ca
+        self.check = "no availability check" not in true_host.faults
+        if self._member.team.enforcement:
+            self.shown[host] = _CERTIFICATE
+            self.certificates[host] = _client_certificate()
         state = super().inspect(host)
+        cli, library = state.components
+        library = _library_of(true_host, library)
+        if "the library's files" in self._member.lacks:
+            library = Component(name=library.name, path=library.path, problem="Permission denied")
+        unusable = {_WRONG_PAIR: "/app.key is not the key of the certificate"}
+        components = (cli,) if "no library" in true_host.faults else (cli, library)
+        state = replace(state, components=components, unusable=unusable)
         if "right to read" in self._member.lacks:
             return replace(state, ca_files={}, unreadable=frozenset(state.ca_files))
         return state
@@ -225,10 +268,40 @@ class _Clients(MemoryClients):
     def configure(self, host, component, options):
         name, *values = options
         if name == "-a":
-            self._member.reach(host).addresses = tuple(value for value in values if value[0].isdigit())
+            true_host = self._member.reach(host)
+            addresses = tuple(value for value in values if value[0].isdigit())
+            if component == "cli" or true_host.library_addresses is None:
+                true_host.addresses = addresses
+            else:
+                true_host.library_addresses = addresses
 
     def install_ca(self, host, path, certificate):
         self._member.reach(host).faults.discard("wrong CA")
+
+
+def _library_of(host, sound_library):
+    """Return the PKCS#11 library as a host's faults leave it."""
+    (entry,) = sound_library.configuration.clusters
+    entry_changes = {
+        "other cluster": {"cluster_id": "cluster-zzzzzzzzzzz"},
+        "port": {"ports": ("443",)},
+        "relative CA": {"ca_file": "ca.pem"},
+        "wrong key": {"client_certificate": _WRONG_PAIR.certificate, "client_key": _WRONG_PAIR.key},
+        "no certificate": {"client_certificate": ""},
+    }
+    component_changes = {
+        "old release": {"version": "3.4.4"},
+        "damaged file": {"configuration": None, "is_damaged": True, "problem": "it is not JSON"},
+        "open mode": {"mode": 0o666},
+    }
+    entry = replace(entry, addresses=host.library_addresses or entry.addresses)
+    for fault in host.faults:
+        entry = replace(entry, **entry_changes.get(fault, {}))
+    configuration = replace(sound_library.configuration, clusters=(entry,))
+    library = replace(sound_library, configuration=configuration, version="5.18.1")
+    for fault in host.faults:
+        library = replace(library, **component_changes.get(fault, {}))
+    return library
 
 
 @contextmanager

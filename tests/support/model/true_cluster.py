@@ -47,6 +47,8 @@ class TrueHsm:
     """Whether CloudWatch gets no value at all while the HSM is dead."""
     measured_from: float = LONG_AGO
     """When CloudWatch begins to get its values."""
+    left_at: float = float("inf")
+    """When its deletion began. It is reported as unhealthy for two more minutes."""
     is_cut_off: bool = False
     """Whether the client host cannot reach it."""
 
@@ -148,6 +150,7 @@ class TrueCluster:
     def leave(self, hsm_id):
         if hsm_id in self.hsms:
             self.set_dead(hsm_id, is_dead=True)
+            self.hsms[hsm_id].left_at = self._timeline.now
             self.former_hsms[hsm_id] = self.hsms.pop(hsm_id)
 
     def set_dead(self, hsm_id, *, is_dead):

@@ -17,6 +17,7 @@ from hsmctl.state.rules.observation import Memory, Observation, Scope, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.host_results import host_results
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, listing_details
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
 from hsmctl.sync.rules.evidence.problem_findings import merge_with_earlier_checks
@@ -103,7 +104,7 @@ def test_what_is_wrong_is_stored_under_its_subject_unless_aws_reports_it(evidenc
     ],
 )
 def test_a_sync_check_also_stores_what_it_could_not_see(evidence, subjects):
-    check = as_sync_check(observed(evidence), judge(evidence))
+    check = as_sync_check(observed(evidence), judge(evidence), ())
     assert [name_of(finding.subject) for finding in check.findings] == subjects
 
 
@@ -165,5 +166,5 @@ def test_outdated_addresses_are_stored_unless_the_host_misses_hsms(outdated, con
     if outdated:
         configured = ("192.0.2.1", *configured[1:])
     evidence = replace(HEALTHY, hsms=hsms, configured=configured, connected=connected)
-    look = observed(evidence)
-    assert [bool(look.findings) for subject in look.scope.subjects if subject.topic is Topic.ADDRESSES] == has_problems
+    judged = [results for results in host_results(evidence) if Topic.ADDRESSES in results.replaced_topics]
+    assert [bool(results.failed) for results in judged] == has_problems

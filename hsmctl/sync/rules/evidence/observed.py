@@ -3,21 +3,18 @@
 `status` and the guards of a removal derive the open problems from these observations. `observe_report` builds one, and
 `as_sync_check` adds the verdict of a full sync check.
 
-The scope must be exact, because a stored problem can be closed by a check that covers its subject. For example, a check
-that could not log in as `billing` must leave that user's missing key open.
+The scope must be exact, because the sightings rest on it. For example, a check that could not log in as `billing` must
+leave that user's missing key open.
 
 CloudWatch's counts are not stored, because `status` reads them itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
-from itertools import starmap
 
-from hsmctl.cluster.rules.client_addresses import address_problems
-from hsmctl.cluster.rules.client_ownership import STRANDED
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.user import FULL, UserDefect
 from hsmctl.state.rules.observation import (
@@ -32,10 +29,7 @@ from hsmctl.state.rules.observation import (
     Subject,
     Topic,
     Whose,
-    cut_off_finding,
-    cut_off_id,
     keys_of,
-    sentence_finding,
 )
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.ownership import failed_attempt
@@ -49,6 +43,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.host_results import failed_hosts
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import to_details
@@ -63,27 +58,10 @@ FAILED_PROOF = "failed proof"
 
 
 def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now: datetime) -> Observation:
-    """Return what a check could see, what it found, and what it saw of the problems that were open when it began.
-
-    It also judges the HSM addresses in the configuration of the client host that answered (`configured`), and of each
-    host that was skipped because all its addresses are out of date. Outdated addresses are a finding under that host's
-    ADDRESSES subject. They are left out if the answering host missed some HSMs, because that is a finding already.
-    """
+    """Return what a check could see, what it found, and what it saw of the problems that were open when it began."""
     evidence = report.evidence
     subjects = subjects_seen(report)
     findings = list(with_problem_ids(_findings_to_store(report), problems))
-    if evidence.configured is not None:
-        outdated_address_messages = address_problems(evidence.host, evidence.hsms, evidence.configured)
-        if evidence.reaches_all or not outdated_address_messages:  # a host that misses HSMs has a finding already
-            addresses = Subject(Topic.ADDRESSES, evidence.host)
-            subjects.add(addresses)
-            findings += [sentence_finding(addresses, says) for says in outdated_address_messages]
-    for host in evidence.skipped_hosts:
-        # A host is stranded if all HSM addresses in its configuration are out of date.
-        if host.is_stranded:
-            addresses = Subject(Topic.ADDRESSES, host.name)
-            subjects.add(addresses)
-            findings.append(sentence_finding(addresses, host.says, STRANDED))
     key_count = None
     if evidence.keys is not None:
         key_count = count_keys(key.object_class for key in evidence.keys if key.token)
@@ -91,12 +69,12 @@ def observe_report(report: CoverageReport, problems: Sequence[OpenProblem], now:
         at=now,
         scope=Scope(subjects=frozenset(subjects), hsms=evidence.member_ids),
         findings=tuple(findings),
-        sightings=_sightings(report, problems, subjects) | _host_sighting(evidence, problems),
+        sightings=_sightings(report, problems, subjects),
         key_count=key_count,
     )
 
 
-def as_sync_check(observation: Observation, report: CoverageReport) -> Observation:
+def as_sync_check(observation: Observation, report: CoverageReport, earlier: Sequence[OpenProblem]) -> Observation:
     """Return the observation with what only a full sync check stores: its verdict, and why it was incomplete.
 
     The levels of evidence are `control` (CloudWatch), `host` (cloudhsm-cli on a client host) and `login` (the keys of
@@ -139,10 +117,17 @@ def as_sync_check(observation: Observation, report: CoverageReport) -> Observati
         for finding in problems
         if not is_cluster_problem(finding) and finding.kind is not EvidenceKind.COUNT and finding.cause != GONE
     ]
+    problems_of_hosts = [
+        finding for finding in report.problems if finding.whose is Whose.HOST and finding.source in levels
+    ]
     return replace(
         observation,
         scope=replace(observation.scope, subjects=observation.scope.subjects | subjects),
-        findings=(*observation.findings, *check_failures[:MOST_DETAILED], *_cut_off_hosts(report, levels)),
+        findings=(
+            *observation.findings,
+            *check_failures[:MOST_DETAILED],
+            *failed_hosts(evidence, problems_of_hosts, earlier),
+        ),
         verdict=report.verdict,
         says=report.summary,
         unlisted_users=unlisted_users,
@@ -155,25 +140,6 @@ def _with_owner(finding: SyncFinding, evidence: ClusterEvidence) -> SyncFinding:
     if finding.whose is Whose.HOST and LOCAL in (evidence.host, evidence.failed_host):
         return replace(finding, whose=Whose.OBSERVER)
     return finding
-
-
-def _cut_off_hosts(report: CoverageReport, levels: Collection[EvidenceLevel]) -> Iterator[StoredFinding]:
-    """Yield a problem for each client host that has failed the check. A check through another host does not close it.
-
-    That a host misses HSMs is its problem only while AWS reports nothing that could explain it. If several do, only the
-    first gets one: the fault may be the cluster's, and a check after its end would not try the others.
-    """
-    evidence = report.evidence
-    failures = [finding for finding in report.problems if finding.whose is Whose.HOST and finding.source in levels]
-    if not failures:
-        return
-    sentences = {}
-    host = evidence.failed_host or evidence.host
-    if host and evidence.active and not (evidence.unhealthy or evidence.degraded or evidence.moving):
-        sentences[host] = f"client {host}: {failures[0].says}"
-    if not evidence.host:  # otherwise the choice of the host has stored them
-        sentences |= {other.name: f"client {other.says}" for other in evidence.skipped_hosts if other.has_wrong_ca}
-    yield from starmap(cut_off_finding, sentences.items())
 
 
 def count_keys(object_classes: Iterable[str]) -> ListedKeyCount:
@@ -266,12 +232,12 @@ def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = T
     Args:
         detailed: Whether to store its evidence and steps too.
     """
-    id_parts = [*subject, finding.kind, finding.name]
+    id_parts: list[str] = [finding.kind, finding.name]
     if finding.whose.may_be_observers:  # it must not replace what others have found
         id_parts.append(finding.whose)
     return StoredFinding(
         subject=subject,
-        problem_id=" ".join(id_parts),
+        problem_id=_problem_id(subject, *id_parts),
         says=finding.sentence,
         name=finding.name,
         cause=finding.cause,
@@ -281,6 +247,7 @@ def stored_finding(finding: SyncFinding, subject: Subject, *, detailed: bool = T
         holders=finding.holders,
         details=to_details(finding) if detailed else None,
         whose=finding.whose,
+        needs_sighting=subject.topic is Topic.POLICIES and finding.kind is EvidenceKind.ANCHOR,
     )
 
 
@@ -333,22 +300,43 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
     }
     if not evidence.sees_every_key:
         subjects = subjects - {UNATTRIBUTED_KEYS}
-    sightings = key_sightings(problems, is_consistent, subjects)
+    sightings = key_sightings(problems, is_consistent, subjects, evidence.member_ids)
     for problem in problems:
         if problem.finding.cause == FAILED_PROOF and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:
             del sightings[problem.finding.problem_id]
     if Subject(Topic.USERS) in subjects:
         sightings = sightings | dict(_user_sightings(evidence, problems)) | _in_order_sightings(sightings)
+    if Subject(Topic.POLICIES) in subjects:
+        sightings |= _anchor_sightings(evidence, problems)
     return sightings
 
 
-def _host_sighting(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> dict[str, Sighting]:
-    """Return that the client host is no longer cut off, if it was, and now reaches every HSM that works."""
-    problem_id = cut_off_id(evidence.host)
-    is_connected = bool(evidence.connected) and evidence.reaches_healthy and not evidence.was_cut_short
-    if is_connected and any(problem.finding.problem_id == problem_id for problem in problems):
-        return {problem_id: Sighting.IN_ORDER}
-    return {}
+def _anchor_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
+    """Yield what the list of trust anchors shows about open problems.
+
+    An anchor that is no longer listed was deregistered, unless an HSM has left that may have had its only copy.
+    """
+    coverages = {anchor.reference: anchor.coverage for anchor in evidence.anchors or ()}
+    for problem in problems:
+        finding = problem.finding
+        if not is_about_anchor(finding):
+            continue
+        if coverages.get(finding.name) == FULL:
+            yield finding.problem_id, Sighting.IN_ORDER
+        elif finding.name not in coverages:
+            has_hsm_left = not {*problem.found_in.scope.hsms} <= {*evidence.member_ids}
+            yield finding.problem_id, Sighting.ABSENT if has_hsm_left else Sighting.DELETED
+
+
+def is_about_anchor(finding: StoredFinding) -> bool:
+    """Return whether a finding says that a trust anchor is on some HSMs only, and needs a sighting."""
+    return finding.needs_sighting and finding.problem_id == _problem_id(
+        Subject(Topic.POLICIES), EvidenceKind.ANCHOR, finding.name
+    )
+
+
+def _problem_id(subject: Subject, *parts: str) -> str:
+    return " ".join((*subject, *parts))
 
 
 def _in_order_sightings(sightings: dict[str, Sighting]) -> dict[str, Sighting]:

@@ -15,8 +15,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
-from hsmctl.base.command import Command
+from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import list_names, short_label
+from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     GONE,
@@ -34,8 +35,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
-from hsmctl.sync.rules.evidence.observed import is_cluster_problem
-from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART
+from hsmctl.sync.rules.evidence.observed import is_about_anchor, is_cluster_problem
+from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, gone_value_holders
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 
 
@@ -48,8 +49,10 @@ def current_finding(problem: OpenProblem, cluster: Cluster, backups: Sequence[Ba
     Args:
         backups: The cluster's backups, to name those that may still have a lost key or user.
     """
+    if problem.vanished_in and is_about_anchor(problem.finding):
+        return _vanished_anchor(problem.finding.name, problem.vanished_in.at, cluster.cluster_id)
     if problem.vanished_in:
-        return _vanished_finding(problem, problem.vanished_in.at, cluster.cluster_id, backups)
+        return _vanished_finding(problem, problem.vanished_in, cluster.cluster_id, backups)
     finding = from_details(problem.finding.details)
     if finding is None:
         return None
@@ -226,16 +229,42 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
     )
 
 
+def _vanished_anchor(reference: str, missed_at: datetime, cluster_id: str) -> SyncFinding:
+    """Return the finding for a trust anchor that some HSMs had, and that none has since an HSM has left."""
+    says = "is no longer on any HSM, and may have gone with an HSM that has left"
+    register = Command("mtls register", Blank("FILE"), cluster=cluster_id)
+    dismiss = Command("sync dismiss", reference, cluster=cluster_id, options={"--reason": Blank("REASON")})
+    steps = (
+        NextStep(StepAction.REPAIR, "Register it again", "", register),
+        NextStep(
+            StepAction.RELEASE, "Dismiss the problem", "Only if it is not needed, or has a new reference.", dismiss
+        ),
+    )
+    return SyncFinding(
+        EvidenceKind.ANCHOR,
+        reference,
+        says,
+        SyncSeverity.UNSEEN,
+        EvidenceLevel.HOST,
+        headline=f"Trust anchor {reference} {says}",
+        cause=GONE,
+        since=missed_at,
+        effect="With mutual TLS, clients whose certificates it has issued cannot connect.",
+        steps=steps,
+    )
+
+
 def _vanished_finding(
-    problem: OpenProblem, missed_at: datetime, cluster_id: str, backups: Sequence[Backup]
+    problem: OpenProblem, missed_in: Observation, cluster_id: str, backups: Sequence[Backup]
 ) -> SyncFinding:
     """Return the finding for a key or user that had a problem and is now on no HSM.
 
     While the audit logs may be late or unreadable (the standing VANISHED), it is not yet called lost.
 
     Args:
-        missed_at: When a check first did not list it.
+        missed_in: The first check that did not list it, or not with its right value.
     """
+    missed_at = missed_in.at
     stored_finding = problem.finding
     finding = from_details(stored_finding.details) or SyncFinding(
         EvidenceKind.KEY,
@@ -261,9 +290,15 @@ def _vanished_finding(
         says = "is no longer on any HSM and may be lost: its deletion is not confirmed"
         says += "; the audit logs may be late or unreadable"
         steps.insert(0, _check_step(cluster_id, finding.listed_by))
+    listing_sentence = f"It was listed at {format_minute(problem.found_in.at)}, and not at {format_minute(missed_at)}."
+    clue = Clue("It is no longer listed", listing_sentence, ClueSource.CLI)
+    if problem.read_in and (holders := gone_value_holders(problem, missed_in.scope.hsms)):
+        says = f"may have the wrong value on every HSM: the right one was on {some_hsms(holders)}"
+        says += ", which the cluster no longer has"
+        clue = Clue("Each HSM was read", f"Its values differed at {format_minute(problem.read_in.at)}.", ClueSource.CLI)
+        steps = [step for step in steps if step.action is not StepAction.CHECK]
     if backup_ids := _backups_between(backups, finding.made_after, missed_at):
         says += f" (backups that may have it: {list_names(backup_ids)})"
-    listing_sentence = f"It was listed at {format_minute(problem.found_in.at)}, and not at {format_minute(missed_at)}."
     return SyncFinding(
         finding.kind,
         finding.name,
@@ -276,7 +311,7 @@ def _vanished_finding(
         effect="Applications that need it fail. It can be restored only while a backup has it.",
         references=finding.references,
         facts=finding.facts,
-        clues=(Clue("It is no longer listed", listing_sentence, ClueSource.CLI),),
+        clues=(clue,),
         steps=tuple(steps),
         listed_by=finding.listed_by,
     )

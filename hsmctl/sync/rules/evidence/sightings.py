@@ -116,13 +116,17 @@ def with_problem_ids(findings: Iterable[StoredFinding], problems: Sequence[OpenP
 
 
 def key_sightings(
-    problems: Sequence[OpenProblem], in_order: Mapping[SeenKey, bool], subjects: Collection[Subject]
+    problems: Sequence[OpenProblem],
+    in_order: Mapping[SeenKey, bool],
+    subjects: Collection[Subject],
+    hsm_ids: Collection[str],
 ) -> dict[str, Sighting]:
     """Return what a listing of every HSM shows about the keys of open problems, by problem id.
 
     A key is `IN_ORDER` if it is listed and consistent, also if it was imported again under another reference. It is
     `ABSENT` if it is not listed although the listing would have shown it. For that, the listing must cover the subject
-    under which the key was reported, or the keys of its owner.
+    under which the key was reported, or the keys of its owner. It is `ABSENT` too if the HSMs agree only after all that
+    had its right value have left.
 
     Args:
         in_order: Each listed key, and whether it is consistent on all HSMs.
@@ -137,10 +141,19 @@ def key_sightings(
         matching_keys = listed_index.same_as(finding.key) or listed_index.copies_of(finding.key)
         is_listed_by_owner = bool(finding.key.owner) and keys_of(finding.key.owner) in subjects
         if matching_keys and all(in_order[key] for key in matching_keys):
-            sightings[finding.problem_id] = Sighting.IN_ORDER
+            is_gone = gone_value_holders(problem, hsm_ids)
+            sightings[finding.problem_id] = Sighting.ABSENT if is_gone else Sighting.IN_ORDER
         elif not matching_keys and (finding.subject in subjects or is_listed_by_owner):
             sightings[finding.problem_id] = Sighting.ABSENT
     return sightings
+
+
+def gone_value_holders(problem: OpenProblem, hsm_ids: Collection[str]) -> tuple[str, ...]:
+    """Return the HSMs on which a differing key was read with its right value, if all of them have left."""
+    reading = problem.reading
+    if reading is None or reading.is_partial or not {*reading.holders}.isdisjoint((*hsm_ids, *reading.hsms)):
+        return ()
+    return reading.holders
 
 
 def logged_sighting(problem: OpenProblem, logs: Mapping[str, HsmLog], observation: Observation) -> Sighting | None:

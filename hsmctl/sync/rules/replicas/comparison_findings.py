@@ -212,7 +212,8 @@ def _sightings(
     for entries in listed.values():
         for entry in entries:
             in_order[entry.key] = entry.agrees and in_order.get(entry.key, True)
-    sightings = key_sightings(problems, in_order, subjects - {UNATTRIBUTED_KEYS})
+    hsm_ids = [reading.replica.name for reading in report.readings]
+    sightings = key_sightings(problems, in_order, subjects - {UNATTRIBUTED_KEYS}, hsm_ids)
     unseen_causes = {"sharing"} if report.uses else {"sharing", FAILED_PROOF}
     for problem in problems:
         if problem.finding.cause in unseen_causes and sightings.get(problem.finding.problem_id) is Sighting.IN_ORDER:

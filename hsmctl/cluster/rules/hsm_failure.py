@@ -1,0 +1,45 @@
+"""Tells from an HSM's `HsmUnhealthy` values, which arrive minutes late, whether it had failed at an earlier time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from hsmctl.aws.metrics import Sample
+
+_PERIOD = timedelta(minutes=1)
+"""A value is stamped with the beginning of its minute."""
+_LONGEST_DELETION = timedelta(minutes=5)
+_LONGEST_SILENCE = timedelta(minutes=15)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthRecord:
+    """What is known of one HSM's health around some time."""
+
+    samples: Sequence[Sample]
+    listed_until: datetime
+    """Until when the HSM is known to have been listed, within the period of the samples."""
+    was_degraded: bool = False
+
+    def had_failed_before(self, at: datetime) -> bool:
+        """Return whether it is known to have been out of order at that time. Within the same minute, nothing is."""
+        earlier = [sample for sample in self.samples if sample.at + _PERIOD <= at]
+        if not earlier:
+            return False
+        return earlier[-1].value > 0 or (self._has_gone_mute and self.samples[-1].at + 2 * _PERIOD <= at)
+
+    def has_failed_since(self, at: datetime) -> bool:
+        """Return whether it has been out of order at any time from then on.
+
+        AWS may report a healthy HSM as unhealthy while it deletes it, so the last few values alone show nothing.
+        """
+        times = [sample.at for sample in self.samples if sample.value > 0 and sample.at + _PERIOD > at]
+        if times and (times[0] <= self.listed_until + _PERIOD or self.samples[-1].at - times[0] > _LONGEST_DELETION):
+            return True
+        return self.was_degraded or self._has_gone_mute
+
+    @property
+    def _has_gone_mute(self) -> bool:
+        return bool(self.samples) and self.listed_until - self.samples[-1].at > _LONGEST_SILENCE

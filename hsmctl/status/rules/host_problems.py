@@ -1,0 +1,114 @@
+"""Chooses the stored problems of client hosts that `status` reports, and says how each can end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.evidence import value_or
+from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.cluster.rules.host_tests import CLI, FAILED_CHECK, every_hsm_test, is_of_component, is_shown_by, needs_hsms
+from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, UNTESTED, Topic, cut_off_id
+from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
+from hsmctl.state.rules.ownership import OTHER_MACHINES, is_of_retired_host
+from hsmctl.status.rules.facts import Facts
+
+
+def host_problems(facts: Facts) -> Iterator[OpenProblem]:
+    """Yield the open problems of the cluster's hosts. A fault that several components share is yielded once.
+
+    Those that only HSMs can settle wait while the cluster has none.
+    """
+    problems = [
+        problem
+        for problem in facts.open_problems
+        if problem.finding.subject.topic in HOST_TOPICS and not is_host_gone(problem, facts)
+    ]
+    sentences = set()
+    for problem in problems:
+        stored = problem.finding
+        if needs_hsms(stored) and not facts.cluster.active_hsms:
+            continue
+        if _is_in_this_check(problem, facts) or _is_symptom(problem, problems) or _is_failed_check(problem, facts):
+            continue
+        if (stored.name, stored.says) not in sentences:
+            sentences.add((stored.name, stored.says))
+            yield problem
+
+
+def is_host_gone(problem: OpenProblem, facts: Facts) -> bool:
+    """Return whether a stored problem of a host no longer concerns this cluster.
+
+    That is so if the host now belongs to another cluster, or if the settings that have found the problem have retired
+    it. Other settings may never have had the host, so a problem ends there after a day only if it is unknown which
+    settings have found it.
+    """
+    stored = problem.finding
+    if stored.name in facts.clients:
+        return False
+    if stored.name in facts.context_clients:
+        return True
+    if is_of_retired_host(stored, problem.found_in, facts.context_name, facts.clients):
+        return True
+    return not stored.context and facts.at - problem.found_in.at > RECENT
+
+
+def _is_in_this_check(problem: OpenProblem, facts: Facts) -> bool:
+    """Return whether the client check that `status --all` has just run reports the problem itself."""
+    outcome = (facts.client_checks or {}).get(problem.finding.name)
+    return any(is_shown_by(problem.finding, finding) for finding in value_or(outcome, ()))
+
+
+def _is_symptom(problem: OpenProblem, problems: list[OpenProblem]) -> bool:
+    """Return whether a host does not connect, and another fault of its cloudhsm-cli says more."""
+    stored = problem.finding
+    if not stored.is_about_connection:
+        return False
+    own_ids = (stored.problem_id, every_hsm_test(stored.name).problem_id)
+    others = (other.finding for other in problems if other.finding.problem_id not in own_ids)
+    return any(
+        other.subject == stored.subject and (is_of_component(other, CLI) or not other.needs_sighting)
+        for other in others
+        if other.whose is stored.whose or not other.needs_sighting
+    )
+
+
+def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:
+    """Return whether only a sync check has found the problem, and its own failure is still reported."""
+    stored = problem.finding
+    is_old_form = not stored.needs_sighting and stored.problem_id == cut_off_id(stored.name)
+    if stored.cause != FAILED_CHECK and not is_old_form:
+        return False
+    of_same_check = (other for other in facts.open_problems if other.found_in is problem.found_in)
+    return any(other.finding.subject.topic is Topic.CHECK for other in of_same_check)
+
+
+def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
+    """Return the way out of a problem that this machine's check of the host cannot test, as with an unreadable file."""
+    stored = problem.finding
+    for note in facts.observations:
+        untested_ids = note.details.get(UNTESTED + stored.name)
+        is_later = note.position > problem.found_in.position
+        if is_later and isinstance(untested_ids, list) and stored.problem_id in untested_ids:
+            says = f"the last check of {stored.name} could not test this; if it is mended, dismiss the problem"
+            return Fix(says=says, command=dismissal(facts, stored.name))
+    return NO_FIX
+
+
+def step_for_unknown_host(host: str, facts: Facts) -> Fix:
+    """Return the step for a host that this context lacks. A person decides, because a colleague's may still have it."""
+    problems = [problem for problem in facts.open_problems if problem.finding.name == host]
+    if machine := next((problem.finding.machine for problem in problems if problem.finding.machine), ""):
+        says = f"check the client on {machine} itself; unless it is found again, this ends after a day"
+        return Fix(says=f"{says}. If that machine is gone, dismiss it", command=dismissal(facts, OTHER_MACHINES))
+    if not facts.clients and all(problem.standing is not ProblemStanding.OLD for problem in problems):
+        check = Command("client check", host, cluster=facts.cluster.cluster_id)
+        return Fix(says=f"this context has no client hosts; check {host} from a machine that has it", command=check)
+    dismiss = Command("sync dismiss", host, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
+    says = f"this context has no client {host}; if that host is gone for good, dismiss its problems"
+    return Fix(says=says, command=dismiss)
+
+
+def dismissal(facts: Facts, name: str) -> Command:
+    """Return the command that ends the problems with this name, for a reason that only the operator knows."""
+    return Command("sync dismiss", name, cluster=facts.cluster.cluster_id, options={"--reason": Blank("REASON")})

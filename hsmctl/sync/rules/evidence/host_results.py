@@ -1,0 +1,83 @@
+"""Says which tests of client hosts a check of the cluster has carried out on its way."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from hsmctl.cluster.rules.client_ownership import STRANDED
+from hsmctl.cluster.rules.host_tests import (
+    CLI,
+    FAILED_CHECK,
+    FurtherAspect,
+    HostResults,
+    HostTest,
+    cli_address_results,
+    connection_test,
+    every_hsm_test,
+    proved_by_connection,
+    with_tried_hsms,
+)
+from hsmctl.host.rules.client_check import ClientAspect, expected_addresses
+from hsmctl.state.rules.observation import StoredFinding, Topic
+from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, SyncFinding
+
+
+def host_results(evidence: ClusterEvidence) -> Iterator[HostResults]:
+    """Yield the results for the host that has answered, and for each that was skipped for having no valid address.
+
+    Only cloudhsm-cli was read, so they say nothing about a host's other components.
+    """
+    for skipped in evidence.skipped_hosts:
+        if skipped.is_stranded:
+            failure = HostTest(skipped.name, CLI, ClientAspect.ADDRESSES).failure(skipped.says, STRANDED)
+            replaced = HostTest(skipped.name, CLI, FurtherAspect.CURRENT_ADDRESSES)
+            yield HostResults(host=skipped.name, failed=[failure], passed=[replaced], replaced_topics=[Topic.ADDRESSES])
+    host = evidence.host
+    if evidence.configured is not None:
+        addresses = cli_address_results(host, evidence.hsms, evidence.configured)
+        if evidence.reaches_all or not addresses.failed:  # a host that misses HSMs has a finding already
+            yield addresses
+    if not evidence.connected or evidence.was_cut_short:
+        return
+    passed = proved_by_connection(host)
+    reached_addresses: Sequence[str] = ()
+    if evidence.reaches_healthy or _has_only_working_hsms(evidence):
+        passed.add(connection_test(host))
+    if evidence.reaches_all:
+        passed.add(every_hsm_test(host))
+        reached_addresses = expected_addresses(evidence.hsms, evidence.configured or ())
+    yield HostResults(host=host, passed=passed, reached_addresses=reached_addresses)
+
+
+def failed_hosts(
+    evidence: ClusterEvidence, failures: Sequence[SyncFinding], earlier: Sequence[OpenProblem]
+) -> Iterator[StoredFinding]:
+    """Yield a problem for each client host that has failed a sync check.
+
+    That a host misses HSMs is its problem only while AWS reports nothing that could explain it. If several do, only the
+    first gets one: the fault may be the cluster's, and a check after its end would not try the others.
+
+    Args:
+        failures: The check's findings that are a host's fault.
+    """
+    if not failures:
+        return
+    sentences = {}
+    host = evidence.failed_host or evidence.host
+    wrong_ca_hosts = [] if evidence.host else [other for other in evidence.skipped_hosts if other.has_wrong_ca]
+    for other in wrong_ca_hosts:  # if one has answered, the choice of the host has stored them
+        sentences[HostTest(other.name, CLI, ClientAspect.CA)] = f"client {other.says}"
+    if host and _has_only_working_hsms(evidence) and all(other.name != host for other in wrong_ca_hosts):
+        misses_some = evidence.connected and not (evidence.was_cut_short or evidence.reaches_healthy)
+        test = every_hsm_test(host) if misses_some else connection_test(host)
+        sentences[test] = f"client {host}: {failures[0].says}"
+    causes = {
+        problem.finding.problem_id: problem.finding.cause for problem in earlier if problem.finding.needs_sighting
+    }
+    for test, says in sentences.items():
+        yield with_tried_hsms(test.failure(says, causes.get(test.problem_id, FAILED_CHECK)), evidence.active)
+
+
+def _has_only_working_hsms(evidence: ClusterEvidence) -> bool:
+    return bool(evidence.active) and not (evidence.unhealthy or evidence.degraded or evidence.moving)
