@@ -39,8 +39,9 @@ from hsmctl.kms.rules.usage import KmsKeyUsage, LastUse, callers
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_loss_ids
-from hsmctl.state.rules.observation import Observation, Scope
+from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, ExpectedBy, dismissed_loss_ids, loss_id_of
+from hsmctl.state.rules.observation import Memory, Observation, Scope, Sighting
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.listing.key_listing import count_still_connected
 from hsmctl.token.rules.key import is_kms_label
@@ -119,8 +120,32 @@ class KmsKeyReader(Service):
         compared = KmsKeyList(entries=tuple(entries), unknown=(*listed.unknown, *filter(None, [incomplete_reason])))
         dismissed_ids = dismissed_loss_ids(self._journal_records(DISMISSAL_RECORD), [store.cluster_id])
         observation = _observe(compared, store, dismissed_ids, self.clock.now())
+        if not incomplete_reason:
+            observation = replace(observation, sightings=self._sightings(compared, store, memory))
         remember(self.connection.history, store.cluster_id, memory, [observation])
         return compared
+
+    def _sightings(self, compared: KmsKeyList, store: KeyStore, memory: Memory) -> dict[str, Sighting]:
+        """Return a sighting for each lost backing key that is back, or whose KMS key has been deleted."""
+        backings = {entry.key_id: entry.backing for entry in compared.entries if entry.key}
+        sightings = {}
+        for problem in unclosed_problems(memory.observations):
+            loss = problem.finding
+            if loss.subject != ExpectedBy.KEY_STORE.subject(store.store_id):
+                continue
+            key_id = loss_id_of(loss)
+            if backings.get(key_id) is Backing.PRESENT:
+                sightings[loss.problem_id] = Sighting.IN_ORDER
+            elif key_id not in backings and self._is_deleted(key_id):
+                sightings[loss.problem_id] = Sighting.DELETED
+        return sightings
+
+    def _is_deleted(self, key_id: str) -> bool:
+        """Return whether KMS says that the key does not exist."""
+        try:
+            return self._kms.describe(key_id) is None
+        except HsmctlError:
+            return False
 
     def check_no_keys_match(self, store: KeyStore, what: str, matches: Callable[[KmsKey], bool]) -> Precondition:
         """Return a precondition that holds if no key of the key store matches; unknown if a key is unreadable.
@@ -216,7 +241,7 @@ class KmsKeyReader(Service):
 
 
 def _observe(compared: KmsKeyList, store: KeyStore, dismissed_ids: set[str], now: datetime) -> Observation:
-    """Return the missing backing keys in their stored form. Only a complete comparison closes earlier ones."""
+    """Return the missing backing keys in their stored form. The scope closes only those of earlier releases."""
     findings = tuple(
         ExpectedBy.KEY_STORE.finding(
             store.store_id,

@@ -11,6 +11,7 @@ from support.world import CLUSTER, HSMS, NOW
 from hsmctl.aws.cluster import HsmState
 from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
 from hsmctl.host.rules.reported import ReportedKey
+from hsmctl.lab.aws.protocol import AwsError
 
 DAY = 86_400
 
@@ -85,6 +86,51 @@ def test_a_missing_backing_key_stays_a_problem_until_a_whole_comparison_finds_it
     cluster.connected.add(HSMS[0])
     cluster.keys = all_keys
     assert backing(world) == ["present"]
+    assert "backing key" not in hsmctl(world, "status").out
+
+
+@pytest.fixture
+def keys_before_loss(world, arn):
+    cluster = world.consoles.cluster
+    all_keys = cluster.keys
+    cluster.keys = all_keys[:1]
+    world.estate.keys = {hsm_id: [1.0, 1.0] for hsm_id in HSMS}
+    assert backing(world, 1) == ["missing"]
+    return all_keys
+
+
+def test_a_lost_backing_key_is_not_back_until_every_hsm_was_asked(world, keys_before_loss):
+    world.consoles.cluster.keys = keys_before_loss
+    world.consoles.cluster.connected.remove(HSMS[0])
+    assert backing(world, 6) == ["present"]
+    assert "invoices has lost its backing key" in hsmctl(world, "status").out
+
+
+def test_a_lost_backing_key_stays_a_problem_while_its_kms_key_cannot_be_read(world, keys_before_loss):
+    world.denied.add("DescribeKey")
+    backing(world, 6)
+    assert "invoices has lost its backing key" in hsmctl(world, "status").out
+
+
+def test_an_unreadable_other_key_does_not_keep_a_loss_open(world, keys_before_loss):
+    world.consoles.cluster.keys = keys_before_loss
+    other_id = world.data("kms key create --alias second")["found"]["arn"].rpartition("/")[2]
+    answer = world.kms.answer
+
+    def deny_other_key(call):
+        if other_id.encode() in call.body:
+            raise AwsError("AccessDeniedException", "its key policy does not allow it")
+        return answer(call)
+
+    world.kms.answer = deny_other_key
+    assert backing(world, 6) == ["present", "unknown"]
+    assert "backing key" not in hsmctl(world, "status").out
+
+
+def test_the_deletion_of_its_kms_key_ends_the_loss_of_a_backing_key(world, arn, keys_before_loss):
+    world.run(f"kms key delete invoices --days 7 --now test --confirm {arn[-6:]}")
+    world.clock.sleep(8 * DAY)
+    world.run("kms key list --compare")
     assert "backing key" not in hsmctl(world, "status").out
 
 

@@ -1,7 +1,7 @@
 """The stored form of keys that a baseline or KMS expects in a cluster, and that no HSM has.
 
-The HSMs agree about such a key, so a sync check cannot close its problem. Only the same comparison or a dismissal can.
-The subjects have the topic TOKENS, because a colleague's earlier release could not read a new topic.
+The HSMs agree about such a key, so a sync check cannot close its problem. Only a comparison that sees the key again
+can, or a dismissal. The subjects have the topic TOKENS, because a colleague's earlier release could not read a new one.
 """
 
 from __future__ import annotations
@@ -29,9 +29,7 @@ class ExpectedBy(StrEnum):
         """Return the finding about a key. Unlike its name, `loss_id` is of no other key."""
         subject = self.subject(source)
         problem_id = " ".join((*subject, loss_id))
-        return StoredFinding(
-            subject=subject, problem_id=problem_id, says=says, name=name, cause=self, needs_sighting=False
-        )
+        return StoredFinding(subject=subject, problem_id=problem_id, says=says, name=name, cause=self)
 
 
 def is_lost_key(finding: StoredFinding) -> bool:

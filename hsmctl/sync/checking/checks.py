@@ -182,7 +182,7 @@ class SyncChecks(Service):
         return self._explain_losses(with_requirements(result, Requirements(baseline=baseline))).baseline
 
     def accept_losses(self, result: ComparisonResult, baseline_path: str) -> None:
-        """Close the losses against a baseline file, because the operator has saved this check's keys in it."""
+        """Close the losses that 0.8.0 or an earlier release has found against a file that is now saved anew."""
         now = self.clock.now()
         observation = Observation(at=now, scope=Scope(subjects=frozenset({ExpectedBy.BASELINE.subject(baseline_path)})))
         for cluster_id in result.cluster_ids:
@@ -492,16 +492,16 @@ class SyncChecks(Service):
 
     def _remember_losses(self, result: ComparisonResult, baseline_path: str, began: datetime) -> None:
         """Store the losses against a baseline. A loss that another check has found since `began` stays open."""
-        observation = observe_baseline(result, baseline_path, self.clock.now())
-        if observation is None:
+        if result.baseline is None:
             return
+        now = self.clock.now()
         read_ids = {replica.cluster_id for replica in result.replicas}
         for cluster_id in result.cluster_ids:
             if len(result.replicas) > 1 and cluster_id not in read_ids and not cluster_tokens(self.context, cluster_id):
                 continue  # none of the tokens is this cluster
-            stored = recall_if_readable(self.connection.history, cluster_id, observation.at).observations
+            stored = recall_if_readable(self.connection.history, cluster_id, now).observations
             memory = Memory(observations=tuple(takewhile(lambda earlier: earlier.at <= began, stored)))
-            self._remember(cluster_id, memory, observation)
+            self._remember(cluster_id, memory, observe_baseline(result, baseline_path, memory, now))
 
     def _record_comparison(self, result: ComparisonResult) -> None:
         """Add the final result to `sync history`, and that of each cluster whose history would not show it."""

@@ -8,10 +8,14 @@ from support.command_run import hsmctl
 from support.routine.watch import BASELINE, EXPORTER
 from support.routine.world import RoutineWorld
 from support.sync.cli_world import CliWorld, WorldWithTokens
-from support.world import CLUSTER, HSMS, World, aes, seed_keys
+from support.world import CLUSTER, HSMS, NOW, World, aes, seed_keys
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings.entries import CliMode
+from hsmctl.state.remember import store
+from hsmctl.state.rules.lost_keys import ExpectedBy
+from hsmctl.state.rules.observation import Observation, Scope
+from hsmctl.sync.rules.checking.baseline import Baseline, BaselineKey, changes_since
 from hsmctl.token.rules.key_record import deletion_record
 from hsmctl.token.rules.replica import Replica
 
@@ -48,7 +52,13 @@ def test_the_metrics_fail(found):
 
 @pytest.mark.parametrize(
     "options",
-    ["", "--via each-hsm", "--save-baseline other.json", "--baseline keys.json --save-baseline keys.json"],
+    [
+        "",
+        "--via each-hsm",
+        "--save-baseline other.json",
+        "--save-baseline keys.json",
+        "--baseline keys.json --save-baseline keys.json",
+    ],
 )
 def test_other_checks_leave_it_open(found, options):
     found.hsmctl(f"sync check {options}")
@@ -65,7 +75,6 @@ def test_an_unreadable_token_leaves_it_open(found):
 @pytest.mark.parametrize(
     "line",
     [
-        "sync check --save-baseline keys.json",
         "sync dismiss baseline --reason retired",
         "sync dismiss db-kek-000 --reason retired",
     ],
@@ -79,6 +88,51 @@ def test_it_ends_when_the_key_is_back(found):
     found.world.tokens.held[CLUSTER] = list(seed_keys())
     assert found.hsmctl("sync check --baseline keys.json").code == 0
     assert found.hsmctl("status").code == 0
+
+
+def test_a_newer_baseline_at_the_same_path_leaves_it_open(found):
+    found.hsmctl("sync check --save-baseline keys.json")
+    assert found.hsmctl("sync check --baseline keys.json").code == 0
+    assert "Key db-kek-000 is gone since the baseline" in found.hsmctl("status").out
+
+
+def test_a_newer_baseline_ends_it_once_the_key_is_back(found):
+    found.hsmctl("sync check --save-baseline keys.json")
+    found.world.tokens.held[CLUSTER] = list(seed_keys())
+    found.hsmctl("sync check --baseline keys.json")
+    assert found.hsmctl("status").code == 0
+
+
+@pytest.mark.parametrize(("is_back", "code"), [(False, 1), (True, 0)])
+def test_the_same_baseline_at_another_path_ends_it_if_the_key_is_back(found, is_back, code):
+    (found.folder / "keys.json").rename(found.folder / "moved.json")
+    if is_back:
+        found.world.tokens.held[CLUSTER] = list(seed_keys())
+    found.hsmctl("sync check --baseline moved.json")
+    assert found.hsmctl("status").code == code
+
+
+def test_another_key_with_its_name_does_not_end_it(found):
+    lost, other, *_ = seed_keys()
+    found.world.tokens.held[CLUSTER].append(replace(other, identity=lost.identity))
+    found.hsmctl("sync check --save-baseline keys.json")
+    found.hsmctl("sync check --baseline keys.json")
+    assert "Key db-kek-000 is gone since the baseline" in found.hsmctl("status").out
+
+
+def test_the_keys_of_an_unread_user_refute_no_loss():
+    key = BaselineKey(seed_keys()[0].identity, frozenset())
+    baseline = Baseline(taken_at=NOW, keys=(), further_keys={"payments": [key]})
+    assert not changes_since(baseline, (), unlisted_users=["payments"]).refuted_loss_ids
+
+
+def test_a_loss_of_an_earlier_release_ends_when_the_file_is_saved_anew(scene):
+    finding = ExpectedBy.BASELINE.finding(str(scene.folder.resolve() / "keys.json"), "old", "1234", "Key old is gone")
+    stored = Observation(at=NOW, scope=Scope(), findings=(replace(finding, needs_sighting=False),))
+    store(scene.world.history, CLUSTER, [stored])
+    assert scene.hsmctl("status").code == 1
+    scene.hsmctl("sync check --save-baseline keys.json")
+    assert scene.hsmctl("status").code == 0
 
 
 def test_a_loss_on_all_single_hsms_is_stored(tmp_path):

@@ -113,6 +113,8 @@ class BaselineChanges:
     """The users with keys in the baseline who could not list them now."""
     uncovered_users: tuple[str, ...] = ()
     """The users who now list keys of their own, and of whom the baseline has nothing."""
+    compared_keys: tuple[BaselineKey, ...] = ()
+    """The baseline's keys, without those of `unread_users`."""
 
     @property
     def gone(self) -> tuple[Identity, ...]:
@@ -133,6 +135,13 @@ class BaselineChanges:
     def losses(self) -> tuple[BaselineDifference, ...]:
         """The differences that nothing explains."""
         return tuple(difference for difference in self.differences if difference.fate is KeyFate.LOST)
+
+    @property
+    def refuted_loss_ids(self) -> set[str]:
+        """The `loss_id` of each key that this comparison has found, or whose absence it has explained."""
+        counts = Counter((*self.compared_keys, *self.new_keys))
+        conceivable = (BaselineDifference(key, number=number) for key in counts for number in range(counts[key]))
+        return {loss.loss_id for loss in conceivable} - {loss.loss_id for loss in self.losses}
 
     @property
     def kept(self) -> bool:
@@ -214,6 +223,7 @@ def changes_since(
         not_compared=len(without_value) - len(lost),
         unread_users=tuple(user for user, keys in keys_by_user.items() if keys and user in unlisted_users),
         uncovered_users=tuple(user for user, keys in further_keys.items() if keys and user not in keys_by_user),
+        compared_keys=tuple(key for user, keys in keys_by_user.items() if user not in unlisted_users for key in keys),
     )
 
 
