@@ -72,6 +72,9 @@ class FakeMetrics:
         """It has no history."""
         return dict.fromkeys(hsm_ids, ())
 
+    def samples_of_day(self, cluster_id, hsm_ids, metric, day):
+        return dict.fromkeys(hsm_ids, ())
+
     def _values(self, name: str, metric: str) -> list[Sample]:
         if name in self.estate.without_metrics:
             return []
