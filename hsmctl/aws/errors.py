@@ -57,6 +57,9 @@ _REFUSED = frozenset(
     }
 )
 """The error codes with which a service refuses the request itself, so that a retry would not help."""
+_SERVICE_ERROR = "CloudHsmServiceException"
+"""A change that gets it was rejected. A read that gets it has no answer, like any other that fails."""
+_CLOUDHSM_READS = ("cloudhsm:Describe", "cloudhsm:List", "cloudhsm:Get")
 _KMS_HINTS = {
     f"{code}Exception": hint
     for hint, codes in {
@@ -210,11 +213,11 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     if service == "kms" and code in _KMS_HINTS:
         kind = KmsStateRefusal if code in _KMS_MAY_LAG else Conflict
         return kind(f"{action} refused", ": ".join(filter(None, (code, why))), _KMS_HINTS[code])
-    if code in _REFUSED:
+    status = metadata["HTTPStatusCode"]
+    if code in _REFUSED or (code == _SERVICE_ERROR and status < 500 and not action.startswith(_CLOUDHSM_READS)):
         return (CloudHsmRefusal if service == "cloudhsm" else Conflict)(
             f"{action} refused", why or code, Command("cluster list", cluster=None)
         )
-    status = metadata["HTTPStatusCode"]
     if service == "s3" and status < 500 and status != 429 and code not in _S3_TRANSIENT:
         s3_kind = Denied if status == 403 else Conflict
         return s3_kind(f"{action} refused", ": ".join(filter(None, (code, why))), _s3_hint(code))
@@ -244,6 +247,13 @@ def is_refused_as_sent(error: HsmctlError) -> bool:
     if isinstance(error, Unreachable) and code:
         return not _is_transient(code, answer["ResponseMetadata"]["HTTPStatusCode"])
     return isinstance(error, CloudHsmRefusal)
+
+
+def http_status(error: HsmctlError) -> int | None:
+    """Return the status of the answer behind an error from `aws_errors`; None if AWS has not answered."""
+    answer = getattr(error.__cause__, "response", None) or {}
+    status: int | None = answer.get("ResponseMetadata", {}).get("HTTPStatusCode")
+    return status
 
 
 def _clock_differs(error: ClientError) -> bool:

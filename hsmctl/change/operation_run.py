@@ -35,7 +35,15 @@ from hsmctl.change.rules.event import (
     StepProgress,
     StepStarted,
 )
-from hsmctl.change.rules.operation import Operation, OperationFailed, StepRecord, StepResults, StepState
+from hsmctl.change.rules.operation import (
+    FailedUnanswered,
+    NotAccepted,
+    Operation,
+    OperationFailed,
+    StepRecord,
+    StepResults,
+    StepState,
+)
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS
 from hsmctl.change.safety import OperationChecks, with_resuming_advice
@@ -51,7 +59,7 @@ _CHECKS_REPEATED = timedelta(minutes=4)
 _MOST_CHECKS = 3
 """How often the safety checks of a step are run, if one of them waits until the others are out of date."""
 
-_CERTAIN_FAILURES = (Conflict, Denied, DeviceError, UsageError)
+_CERTAIN_FAILURES = (Conflict, Denied, DeviceError, NotAccepted, UsageError)
 """After these errors an attempt certainly changed nothing; after any other error that is unknown."""
 
 
@@ -169,7 +177,7 @@ class OperationRun:
             with closing(run(record.step, results)) as progress:
                 return (yield from self._relay_progress(record, results, progress, expires))
         except HsmctlError as error:
-            is_cut_off = isinstance(error, DeviceError) and error.is_cut_off
+            is_cut_off = isinstance(error, FailedUnanswered) or (isinstance(error, DeviceError) and error.is_cut_off)
             certain = isinstance(error, _CERTAIN_FAILURES) and not is_cut_off and not record.changed
             self._record("step-failed", number=record.number, error=str(error), certain=certain)
             self._close_if_over(error, record)
@@ -289,7 +297,8 @@ class OperationRun:
         if isinstance(error, Conflict):
             with suppress(HsmctlError):
                 self._end_if_overtaken()
-        if isinstance(error, Conflict) and not record.changed and (note := self._stop_note()):
+        may_have_changed = record.changed or isinstance(error, FailedUnanswered)
+        if isinstance(error, Conflict) and not may_have_changed and (note := self._stop_note()):
             self._record("operation-abandoned", reason=str(error))
             raise OperationFailed(error.what, error.why + f"; {note}", error.hint) from error
         is_last_wait = record.waits_for_aws and record.number == len(self.operation.steps)

@@ -14,10 +14,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
+from http import HTTPStatus
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
-from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.aws.errors import CloudHsmRefusal, http_status
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
@@ -26,9 +27,10 @@ from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.operations import Runner
+from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import UNCHECKED_WAIVER, SafetyCheck
-from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
+from hsmctl.change.rules.operation import NotAccepted, Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -54,6 +56,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     with_final_size,
     with_old_addresses,
 )
+from hsmctl.cluster.rules.orders import UnansweredOrder, has_last_order_failed, unanswered_orders
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
@@ -79,6 +82,7 @@ _NO_SIGN_OF_LIFE = (
     "nothing shows that the HSMs work, and keys are lost if they do not: "
     "no client host tells, and CloudWatch has no recent metric"
 )
+_FOLLOWS_FAILURE = "follows_failure"
 _TIME_LIMIT = timedelta(hours=1)
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
@@ -379,18 +383,21 @@ class Hsms(Service):
         self.plane.prepare()
         hsms = existing_hsms(self.account.cluster(results["cluster_id"]))
         zone = HsmCreation.of(step.inputs).zone
-        return {
+        before = {
             "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
             "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
         }
+        if has_last_order_failed(results["cluster_id"], self.connection.operations.current(), self.clock.now()):
+            before[_FOLLOWS_FAILURE] = "yes"
+        return before
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create an HSM, unless the zone already has the wanted number.
 
-        If AWS refuses a request for no fixed address and the zone may be the reason, `check_refusal` ends the
-        operation, because resuming would only ask for the same zone again.
+        If a request for no fixed address fails, `check_failure` says whether to try again, and where.
         """
         creation = HsmCreation.of(step.inputs)
+        yield from self._await_earlier_orders(results["cluster_id"], creation.zone)
         cluster = self.account.cluster(results["cluster_id"])
         if creation.needed_for:
             self.use(Successors).find_hsm(cluster, creation.needed_for)
@@ -402,11 +409,34 @@ class Hsms(Service):
             hsm = yield from self._request_hsm(cluster.cluster_id, creation)
         except HsmctlError as error:
             if not creation.address:
-                self.use(HsmZones).check_refusal(error, cluster, creation.zone)
+                self.use(HsmZones).check_failure(error, cluster, creation.zone, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
                 return (yield from self._create(step, results))
+            if isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST:
+                raise NotAccepted(error.what, error.why, error.hint) from error.__cause__
             raise
         return {creation.name: hsm.hsm_id}
+
+    def _await_earlier_orders(self, cluster_id: str, zone: str) -> Wait[None]:
+        """Wait until no order of another operation can still bring an HSM; raise Conflict if one does in another AZ."""
+        grace = timedelta(seconds=self.connection.grace_time)
+
+        def arrival(order: UnansweredOrder) -> Hsm | None:
+            cluster = self.account.cluster(cluster_id)
+            return order.arrival(cluster, self.use(Successors).own_roster(cluster))
+
+        for order in unanswered_orders(cluster_id, self.connection.operations.current()):
+            deadline = min(order.sent_by, self.clock.now()) + grace
+            if self.clock.now() >= deadline or arrival(order):
+                continue
+            while not (hsm := arrival(order)) and self.clock.now() < deadline:
+                yield f"an earlier order in {order.zone} may still complete; waiting until {deadline:%H:%M:%S} UTC"
+                self.clock.sleep(max(1.0, self.connection.poll_interval))
+            if hsm and hsm.zone != zone:
+                why = f"an earlier order has brought {hsm.hsm_id} in {hsm.zone} after all"
+                raise Conflict("no further HSM was ordered", why, Command("status", cluster=cluster_id))
+            if hsm is None:
+                yield AfterPause("the earlier order has brought no HSM")
 
     def _outlast_replacement(self, cluster: Cluster) -> Wait[bool]:
         """Wait until AWS has finished replacing an HSM, during which it may refuse others; False if it is not."""

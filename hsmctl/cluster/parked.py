@@ -14,7 +14,7 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import Context
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.cluster.rules.parking import Parking, find_parking, return_from_parking
+from hsmctl.cluster.rules.parking import Parking, find_parking, return_from_parking, was_left_parked
 from hsmctl.connection import Service
 
 _logger = logging.getLogger(__name__)
@@ -36,6 +36,17 @@ class ParkedClusters(Service):
         except HsmctlError as error:
             _logger.warning("cannot tell whether %s was parked: %s", cluster.cluster_id, error)
         return max(filter(None, times), default=None)
+
+    def is_meant_to_be_empty(self, cluster: Cluster) -> bool:
+        """Return whether the settings or the journal say that a cluster without HSMs is parked; AWS is not asked."""
+        min_hsms = self.connection.context_of(cluster).min_hsms
+        if min_hsms is not None:
+            return min_hsms == 0
+        try:
+            return was_left_parked(cluster, self.connection.operations.current())
+        except HsmctlError as error:
+            _logger.warning("cannot tell whether %s is parked: %s", cluster.cluster_id, error)
+            return False
 
     def parking(self, cluster: Cluster) -> Parking | None:
         """Return the backup and the risks of a parked cluster; None unless it is known to be parked.

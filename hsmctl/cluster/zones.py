@@ -1,26 +1,31 @@
 """Finds the Availability Zones in which AWS will probably not create an HSM.
 
 Some zones have no CloudHSM, yet AWS accepts a subnet there. Before a plan is made, `HsmZones.doubts` names such zones
-from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a refused
-CreateHsm, `check_refusal` ends the operation and suggests another zone.
+from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a failed
+CreateHsm, `check_failure` advises another try, or ends the operation and suggests another zone.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from http import HTTPStatus
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
-from hsmctl.aws.errors import is_refused_as_sent
+from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
 from hsmctl.base.command import Command
-from hsmctl.base.errors import HsmctlError
-from hsmctl.change.rules.operation import OperationFailed
+from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones
-from hsmctl.cluster.rules.zone_doubts import ZoneDoubts, zone_doubts
+from hsmctl.cluster.rules.zone_doubts import REFUSED_ONCE, ZoneDoubts, zone_doubts
 from hsmctl.connection import Service
 
 _LISTED_ZONES = "zones with CloudHSM"
+
+
+class RefusedOnce(Conflict):
+    """AWS has refused an order for no known reason, and it is worth another try."""
 
 
 class HsmZones(Service):
@@ -41,41 +46,47 @@ class HsmZones(Service):
             cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
-    def check_refusal(self, error: HsmctlError, before: Cluster, zone: str) -> None:
-        """End the operation if the zone may be the reason why CreateHsm was refused.
+    def check_failure(self, error: HsmctlError, before: Cluster, zone: str, *, is_repeated: bool) -> None:
+        """Say what to try after AWS has refused an order as it was sent, or has had an internal failure.
 
-        Resuming the operation, the plan that is running, would only ask for the same zone again. The zone is suspected
-        if AWS found the request itself invalid (`is_refused_as_sent`: no missing permission, quota or temporary
-        failure), and the cluster's state allowed a new HSM both before and after. A zone that already has an HSM is
-        suspected only if the error names it.
+        A missing permission, a quota, a lost answer and a state of the cluster that explains the error are left to the
+        caller. Otherwise the zone is suspected at the second failure, and at the first refusal if it has no HSM or
+        the error names it.
 
-        Raises OperationFailed if the zone is suspected and the cluster has another zone; otherwise it does nothing.
+        Raises OperationFailed for a suspected zone, because resuming would only ask for it again. Raises RefusedOnce
+        for another refusal.
 
         Args:
-            error: The refusal of CreateHsm.
             before: The cluster as it was read before the request.
-            zone: The zone in which the HSM was requested.
+            is_repeated: Whether the cluster's previous order has failed too.
         """
-        if not is_refused_as_sent(error) or not _accepts_hsm(before):
+        is_unanswered = (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
+        if not (is_repeated if is_unanswered else is_refused_as_sent(error)):
             return
-        cluster_id = before.cluster_id
-        cluster = self.account.cluster(cluster_id)
-        has_cloudhsm = bool(existing_hsms(cluster, zone))
-        if len(cluster.subnets) < 2 or not _accepts_hsm(cluster) or (has_cloudhsm and zone not in error.why):
+        cluster = self.account.cluster(before.cluster_id)
+        if not all(_accepts_hsm(each, may_be_degraded=is_unanswered) for each in (before, cluster)):
             return
-        doubts = self.doubts(cluster)
-        reasons = {name: reason for name, reason in doubts.reasons.items() if name != zone} | {zone: error.why}
-        (other_zone,) = emptiest_zones(cluster, 1, avoided=ZoneDoubts(cluster, reasons).avoided)
-        fix = (
-            "that AZ may have no CloudHSM; cluster up and scale use the others when you run them again. For one HSM: "
-            + Command("hsm add", cluster=cluster_id, options={"--zone": other_zone})
-        )
-        raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
+        lacks_cloudhsm = not is_unanswered and (not existing_hsms(cluster, zone) or zone in error.why)
+        if len(cluster.subnets) > 1 and (lacks_cloudhsm or is_repeated):
+            why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
+            fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
+            fix += Command("hsm add", cluster=cluster.cluster_id, options={"--zone": self._other_zone(cluster, zone)})
+            if is_unanswered:
+                raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error
+            raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
+        if isinstance(error, CloudHsmRefusal) and not is_repeated:
+            raise RefusedOnce(REFUSED_ONCE, error.why, "try again; the cause may be temporary") from error
+
+    def _other_zone(self, cluster: Cluster, failed_zone: str) -> str:
+        reasons = {zone: reason for zone, reason in self.doubts(cluster).reasons.items() if zone != failed_zone}
+        (zone,) = emptiest_zones(cluster, 1, avoided=ZoneDoubts(cluster, {**reasons, failed_zone: ""}).avoided)
+        return zone
 
 
-def _accepts_hsm(cluster: Cluster) -> bool:
-    """Return whether nothing in the cluster's state explains a refusal."""
+def _accepts_hsm(cluster: Cluster, *, may_be_degraded: bool) -> bool:
+    """Return whether nothing in the cluster's state explains a failure."""
     if cluster.state is ClusterState.UNINITIALIZED:
         return not cluster.hsms
     is_changing = any(hsm.state in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) for hsm in cluster.hsms)
-    return cluster.state is ClusterState.ACTIVE and not is_changing
+    is_serving = cluster.state is ClusterState.ACTIVE or (may_be_degraded and cluster.state is ClusterState.DEGRADED)
+    return is_serving and not is_changing

@@ -13,6 +13,7 @@ from hsmctl.access.client_updates import ClientUpdates
 from hsmctl.access.reach_check import ReachCheck
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.parking_plans import ParkingPlans
 from hsmctl.cluster.playbook import ClusterSteps
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.takeover import takeover_warning_after
@@ -36,6 +37,7 @@ class AllClusterSteps(Service):
         cluster_playbook = self.use(RemovalCheck).added_to(self.use(ClusterSteps).playbook())
         cluster_playbook = self.use(ReachCheck).added_to(cluster_playbook)
         cluster_playbook = self.use(HsmRepairs).added_to(cluster_playbook)
+        cluster_playbook = self.use(ParkingPlans).added_to(cluster_playbook)
         cluster_playbook = self.use(ClientUpdates).extend_playbook(cluster_playbook)
         own_runners = {**self.use(Initializations).runners(), **self.use(Activations).runners()}
         wait = cluster_playbook.runners[ClusterAction.WAIT_DELETED]
@@ -46,8 +48,10 @@ class AllClusterSteps(Service):
         return replace(cluster_playbook, runners=runners, risk=takeover_warning_after, sequel=self._sequel)
 
     def _sequel(self, plan: Plan) -> Plan | None:
-        """Plan the end of a repair that AWS has overtaken, with the same care for the clients."""
+        """Plan the end of a repair or parking that AWS has overtaken, with the same care for the clients."""
         sequel = self.use(HsmRepairs).sequel(plan)
+        if parking := self.use(ParkingPlans).sequel(plan):
+            sequel = self.use(RemovalCheck).add_last_copy_check(*parking)
         if sequel is None:
             return None
         return self.use(ClientUpdates).as_in(self.use(ReachCheck).add_reach_check(sequel, {}), plan)

@@ -80,6 +80,7 @@ STEPS_WITHOUT_SCENE = {
     *("check-ca", "check-restored-ca", "export-csr", "set-up-other-client", "copy-lab-keys", "check-password"),
     *("install-key-packages", "edit-client-addresses", "make-quorum-key", "check-kms-key", "move-key-store"),
     *("request-certificate", "store-certificate", "hold-for-repair", "wait-key-copy", "wait-successor"),
+    "wait-maintenance",
 }
 """They need a real host, CA, restored cluster, or HSMs with their own keys; any other new step gets a scene."""
 OTHER_READERS = (

@@ -296,6 +296,7 @@ def test_an_operation_whose_plan_did_not_name_the_ending_only_prints_the_removal
 def test_an_az_that_refuses_is_no_dead_end():
     with with_fault(is_dead, "plain") as scene:
         scene.cloud.refusing_zones = {ZONES[0]}
+        assert "try again: hsmctl hsm replace" in scene.change(scene.repair_line).err
         ran = scene.change(scene.repair_line)
         assert f"to buy it in {ZONES[1]} instead" in ran.err
         transcript = follow(scene, ran)
@@ -303,7 +304,7 @@ def test_an_az_that_refuses_is_no_dead_end():
         assert states(scene) == [HsmState.ACTIVE] * 3, transcript
 
 
-@pytest.mark.parametrize(("reading", "tries"), [(Reading.FULL_QUOTA, 1), (Reading.REFUSED_CHANGES, 3)])
+@pytest.mark.parametrize(("reading", "tries"), [(Reading.FULL_QUOTA, 1), (Reading.REFUSED_CHANGES, 4)])
 def test_if_aws_refuses_everything_the_advice_is_to_wait_for_it(reading, tries):
     with with_fault(is_dead, "plain") as scene:
         scene.cloud.readings = {reading}

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.stored_commands import restore_advice
@@ -42,6 +42,14 @@ _WAITS_FOR_AWS = (
 
 class OperationFailed(Conflict):
     """A step failed for good: the operation is closed, because resuming it could not succeed."""
+
+
+class FailedUnanswered(OperationFailed):
+    """The same, although the step's request may still take effect."""
+
+
+class NotAccepted(Unreachable):
+    """AWS has turned a step's only request away for now, so nothing was changed."""
 
 
 class OperationState(Scale):
@@ -80,6 +88,8 @@ class StepRecord:
     """The step's results, once it is done."""
     error: str = ""
     """Why it last failed."""
+    failed_at: datetime | None = None
+    """When its last attempt ended with an error; None if it has not, or the process died."""
 
     @property
     def changed(self) -> bool:
@@ -249,7 +259,7 @@ def _record_time(record: Mapping[str, Any]) -> datetime | None:
 
 def _mark_started(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     before = dict(record.get("before", {}))
-    return replace(step, state=StepState.UNCERTAIN, before=before, error="")
+    return replace(step, state=StepState.UNCERTAIN, before=before, error="", failed_at=None)
 
 
 def _mark_done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
@@ -261,7 +271,7 @@ def _mark_done(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
 def _mark_failed(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:
     """Mark a step as failed if it is `certain` to have changed nothing; otherwise it stays uncertain."""
     state = StepState.FAILED if record.get("certain") else StepState.UNCERTAIN
-    return replace(step, state=state, error=str(record["error"]))
+    return replace(step, state=state, error=str(record["error"]), failed_at=_record_time(record))
 
 
 def _note_refusal(step: StepRecord, record: Mapping[str, Any]) -> StepRecord:

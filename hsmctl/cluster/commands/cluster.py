@@ -30,6 +30,7 @@ from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.region_listing import RegionListing, clusters_by_region, region_sources
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.cluster.rules.takeover import takeover_warning
+from hsmctl.connection import Connection
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,6 +53,8 @@ class ClusterRow:
     """AWS's message about the state."""
     context: str | None = None
     """The context, if several were listed."""
+    parked: bool = False
+    """Whether it is known to have no HSMs on purpose."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +106,7 @@ class ClusterDetails:
     """Ids of the cluster's open operations."""
 
 
-def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
+def cluster_row(cluster: Cluster, context: str | None = None, *, is_parked: bool = False) -> ClusterRow:
     """Return the output row of a cluster; `context` is given if several contexts are listed."""
     return ClusterRow(
         cluster_id=cluster.cluster_id,
@@ -118,7 +121,17 @@ def cluster_row(cluster: Cluster, context: str | None = None) -> ClusterRow:
         created=cluster.created,
         message=cluster.message or None,
         context=context,
+        parked=is_parked,
     )
+
+
+def _row_of(cluster: Cluster, connection: Connection, context: str | None = None) -> ClusterRow:
+    is_parked = False
+    if cluster.state is ClusterState.ACTIVE and not cluster.hsms:
+        from hsmctl.cluster.parked import ParkedClusters  # slow to import
+
+        is_parked = connection.use(ParkedClusters).is_meant_to_be_empty(cluster)
+    return cluster_row(cluster, context, is_parked=is_parked)
 
 
 def sort_worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
@@ -127,9 +140,9 @@ def sort_worst_first(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
 
 
 def _mark(row: ClusterRow) -> Mark:
-    """Return a cluster's status symbol: bad without an ACTIVE HSM, partial if some are not ACTIVE."""
+    """Return a cluster's symbol: bad without an ACTIVE HSM unless it is parked, partial if some are not ACTIVE."""
     state = ClusterState(row.state)
-    if state.in_service and not row.hsms_active:
+    if state.in_service and not row.hsms_active and not row.parked:
         return Mark.BAD
     if state is ClusterState.ACTIVE and row.hsms_active < row.hsms_total:
         return Mark.PARTIAL
@@ -145,7 +158,9 @@ def _list_lines(rows: tuple[ClusterRow, ...], page: Page) -> list[str]:
         Column(title="CONTEXT", cell=lambda row: row.context or ""),
         Column(title="REGION", cell=lambda row: row.region, wide=one_region),
         Column(title="STATE", cell=lambda row: row.state.upper()),
-        Column(title="HSMS", cell=lambda row: f"{row.hsms_active}/{row.hsms_total}", right=True),
+        Column(
+            title="HSMS", cell=lambda row: "parked" if row.parked else f"{row.hsms_active}/{row.hsms_total}", right=True
+        ),
         Column(title="AZS", cell=lambda row: _zone_counts_text(row.zones)),
         Column(title="TYPE", cell=lambda row: row.hsm_type),
         Column(title="MODE", cell=lambda row: row.mode),
@@ -248,7 +263,7 @@ def list_clusters(session: Session, regions: str | None, contexts: str | None) -
     """
     if regions or contexts:
         return list_regions(session, regions, contexts, current_limit().seconds)
-    rows = sort_worst_first(map(cluster_row, session.connection.account.clusters()))
+    rows = sort_worst_first(_row_of(cluster, session.connection) for cluster in session.connection.account.clusters())
     view = LIST
     if not rows:
         advice = "To search all regions, add --regions all. To try hsmctl without AWS: hsmctl lab up"
@@ -392,13 +407,14 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
     context_names = split_names(contexts)
     connections = [session.connection_to(name) for name in context_names] or [session.connection]
     region_names = split_names(regions)
-    sources = [
-        source
+    connections_by_source = {
+        source: connection
         for connection in connections
         for source in region_sources(
             connection, region_names, everywhere=region_names == [ALL], named=bool(context_names)
         )
-    ]
+    }
+    sources = list(connections_by_source)
     listings = clusters_by_region(sources, session.without_context.clock, seconds)
     contexts_with_valid_credentials = {
         listing.source.context for listing in listings if isinstance(listing.outcome, Ok)
@@ -409,7 +425,8 @@ def list_regions(session: Session, regions: str | None, contexts: str | None, se
     for listing in listings:
         context = listing.source.context
         if isinstance(listing.outcome, Ok):
-            rows += [cluster_row(cluster, context or None) for cluster in listing.outcome.value]
+            connection = connections_by_source[listing.source]
+            rows += [_row_of(cluster, connection, context or None) for cluster in listing.outcome.value]
         elif isinstance(listing.outcome, Failed):
             error = _explain_disabled_region(
                 listing.outcome.error, accepted_elsewhere=context in contexts_with_valid_credentials

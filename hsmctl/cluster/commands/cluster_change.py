@@ -26,6 +26,7 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb
 from hsmctl.cluster.clusters import Clusters
 from hsmctl.cluster.hsms import Hsms, wanted_counts
+from hsmctl.cluster.parking_plans import ParkingPlans
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 from hsmctl.cluster.rules.creation_checks import HSM_TYPE, MODES, NETWORK_TYPES
 from hsmctl.cluster.rules.takeover import takeover_warning
@@ -271,7 +272,11 @@ def scale(
         wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided, lifeless)
         # The guards check that no HSM to be deleted has the last copy of a key, or is the only one that a client
         # reaches.
-        return session.areas.with_guards(session.connection, hsms.plan_scale(selected, wanted, waivers), waivers)
+        if any(wanted.values()):
+            scaling = hsms.plan_scale(selected, wanted, waivers)
+        else:
+            scaling = session.connection.use(ParkingPlans).plan(selected, waivers)
+        return session.areas.with_guards(session.connection, scaling, waivers)
 
     return run_change(session, options, plan)
 

@@ -27,6 +27,8 @@ class ClusterAction(StrEnum):
     """Give AWS time to copy a missing key."""
     WAIT_SUCCESSOR = "wait-successor"
     """Wait until the HSM with which AWS has replaced a faulty one works."""
+    WAIT_MAINTENANCE = "wait-maintenance"
+    """Wait until AWS has replaced an HSM of a cluster that is being parked."""
     FINISH_REPAIR = "finish-repair"
     """Check the cluster, and release the repair's hold."""
     WAIT_BACKUP = "wait-backup"

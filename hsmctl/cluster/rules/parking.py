@@ -14,7 +14,9 @@ from datetime import datetime, timedelta
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.intended_size import IntendedSize
@@ -48,6 +50,29 @@ class Parking:
     def warning(self) -> str:
         """Return the risk with what to do about it."""
         return f"{self.risk}: " + str(self.fix)
+
+
+@dataclass(frozen=True, kw_only=True)
+class ParkingTerms(Inputs):
+    """What `cluster scale --to 0` stores in its last deletion, to go on with AWS's successors. 0.8.0 did not."""
+
+    earlier_places: tuple[str, ...] | None = None
+    """ZONE=ADDRESS for each HSM of the operations that this one continues."""
+    outage_reason: str | None = None
+    unequal_reason: str | None = None
+    old_backup_reason: str | None = None
+
+    @property
+    def places(self) -> list[tuple[str, str]]:
+        """The zone and address of each of those HSMs."""
+        pairs = (place.partition("=") for place in self.earlier_places or ())
+        return [(zone, address) for zone, _, address in pairs]
+
+
+def parking_terms(plan: Plan) -> ParkingTerms | None:
+    """Return the terms of a plan that has them."""
+    all_terms = (ParkingTerms.of(step.inputs) for step in plan.steps if step.action == ClusterAction.DELETE_HSM)
+    return next((terms for terms in all_terms if terms.earlier_places is not None), None)
 
 
 def find_parking(
@@ -142,9 +167,10 @@ def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[
         creation.old_address for creation in _creations(later_operations)
     }
     addresses_by_zone: dict[str, list[str]] = {}
-    for deletion in _deletions(parking):
-        if deletion.address and deletion.address not in used_addresses:
-            addresses_by_zone.setdefault(deletion.zone, []).append(deletion.address)
+    terms = parking_terms(parking.plan) or ParkingTerms(earlier_places=())
+    for zone, address in dict.fromkeys([*terms.places, *((each.zone, each.address) for each in _deletions(parking))]):
+        if address and address not in used_addresses:
+            addresses_by_zone.setdefault(zone, []).append(address)
     return addresses_by_zone
 
 

@@ -11,18 +11,19 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.orders import FAILURE_COUNTS_FOR
 
 CHANGES_REFUSED = "AWS refuses the change for now"
 """Begins the error of a repair that no other zone can help. The journal stores it."""
+REFUSED_ONCE = "AWS has refused the new HSM"
+"""Begins the error of an order that is worth another try in the same zone. The journal stores it too."""
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
-_REFUSAL_COUNTS_FOR = timedelta(days=1)
-"""How long a refusal makes its zone doubtful; its cause may be temporary."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,14 +75,14 @@ def zone_doubts(
     working_zones = {hsm.zone for hsm in cluster.hsms if not hsm.creation_failed}
     reasons = {zone: unlisted_reason(zone) for zone in unlisted if zone not in working_zones}
     for operation in operations:
-        if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > _REFUSAL_COUNTS_FOR:
+        if operation.target != cluster.cluster_id or now - (operation.updated_at or now) > FAILURE_COUNTS_FOR:
             continue
         for record in operation.steps:
             ordered = StepHsm.of(record.step.inputs)
             zone = ordered.zone
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            blames_zone = bool(record.error) and not record.error.startswith(CHANGES_REFUSED)
+            blames_zone = bool(record.error) and not record.error.startswith((CHANGES_REFUSED, REFUSED_ONCE))
             error_closed_operation = blames_zone and record.error == operation.reason
             if record.state is StepState.DONE and ordered.name in record.found:
                 reasons.pop(zone, None)

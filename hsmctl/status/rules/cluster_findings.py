@@ -55,12 +55,13 @@ def judge_state(cluster: Cluster) -> Problem:
             finding, remedy=Remedy(suggestion=Fix(says="ask AWS Support, because no HSM is known to have failed"))
         )
     if state.awaits_activation:
+        lacks_hsm = state is ClusterState.UNINITIALIZED and not cluster.hsms
         return replace(
             finding,
             may_last=state is ClusterState.UNINITIALIZED,
             remedy=Remedy(
                 suggestion=Fix(
-                    command=Command("cluster init run", cluster=cluster.cluster_id),
+                    command=Command("hsm add" if lacks_hsm else "cluster init run", cluster=cluster.cluster_id),
                     says="finish setting it up",
                     title="Continue",
                 )

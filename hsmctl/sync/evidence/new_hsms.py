@@ -29,7 +29,7 @@ def new_hsms(
     """Return those of the HSMs that are known to have been ordered, or to have joined, within `FIRST_METRICS`."""
     since = situation.now - FIRST_METRICS
     new_ids = recent_arrivals(situation.roster, situation.observations, hsm_ids, situation.now)
-    new_ids.update(purchase.hsm_id for purchase in situation.actions.purchases if purchase.began >= since)
+    new_ids.update(purchase.hsm_id for purchase in situation.purchases if purchase.began >= since)
 
     def ask(source: str, read: Callable[[], set[str]]) -> None:
         with suppress(HsmctlError):

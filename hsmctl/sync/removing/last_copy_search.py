@@ -305,7 +305,7 @@ class LastCopySearch:
             is_merged = partial(reader.is_last_merged, cluster, hsm_id)
             failed = next(hsm for hsm in cluster.hsms if hsm.hsm_id == hsm_id)
             replacements = {hsm.hsm_id: NEVER for hsm in self.faulty(failed, keys).replacements}
-            purchases = self._situation.actions.purchases
+            purchases = self._situation.purchases
             return RemovalCounts(
                 keys=keys,
                 free_users=free_users,

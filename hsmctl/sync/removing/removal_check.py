@@ -62,12 +62,15 @@ class RemovalCheck(Service):
         last_copy_reason = waivers.get(SafetyCheck.LAST_COPY, "")
         unchecked_reason = waivers.get(SafetyCheck.COUNTS) or last_copy_reason
         first_inputs = _inputs(deletions[0], plan, unchecked_reason)
-        risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True)
+        is_postponed = any(step.action == ClusterAction.WAIT_MAINTENANCE for step in earlier_steps)
+        risks = RemovalRisks(basis=BEFORE_DELETION)
+        if not is_postponed:
+            risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True)
         steps = list(plan.steps)
         for step in deletions:
             inputs = _inputs(step, plan, unchecked_reason)
             check = no_last_copy(cluster.cluster_id, risks, inputs)
-            if risks.rests_on_counts and self.context.conveniences.late_counts:
+            if (risks.rests_on_counts or is_postponed) and self.context.conveniences.late_counts:
                 check = awaiting_new_counts(check, unchecked_reason)
             if risks.copies or not inputs.is_last:  # else it is added when the plan runs
                 steps[steps.index(step)] = _with_checks(step, *count_comparison(risks, check), check)

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
 
-from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound, Partial
@@ -28,7 +28,7 @@ from hsmctl.change.rules.event import ENDED_EARLY
 from hsmctl.change.rules.impact import HoldTerms, Impact
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
-from hsmctl.change.rules.operation import Operation, StepResults
+from hsmctl.change.rules.operation import FailedUnanswered, Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.storage import Hold
@@ -42,7 +42,7 @@ from hsmctl.cluster.rules.staying import HsmLife
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
-from hsmctl.cluster.zones import HsmZones
+from hsmctl.cluster.zones import HsmZones, RefusedOnce
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS, LONGEST_REPLACEMENT
 from hsmctl.sync.checking.checks import SyncChecks
@@ -297,13 +297,18 @@ class HsmRepairs(Service):
             return (yield from run(step, results))
         except HsmctlError as error:
             cause = error.__cause__ if isinstance(error.__cause__, HsmctlError) else error
-            if refusal.faulty is None or not (isinstance(cause, CloudHsmRefusal) or is_refused_as_sent(cause)):
+            is_unanswered = isinstance(error, FailedUnanswered)
+            is_refused = isinstance(cause, CloudHsmRefusal) or is_refused_as_sent(cause)
+            if refusal.faulty is None or not (is_refused or is_unanswered):
                 raise
             cluster = self.account.cluster(results["cluster_id"])
-            if refusal.other_zone and is_refused_as_sent(cause) and cluster.state is not ClusterState.DEGRADED:
-                what = f"AWS refuses a new HSM in {HsmCreation.of(step.inputs).zone}"
-                again = self._recall(cluster).repair_command(refusal.faulty)
-                raise Conflict(what, cause.why, f"to buy it in {refusal.other_zone} instead: " + again) from error
+            again = self._recall(cluster).repair_command(refusal.faulty)
+            if isinstance(error, RefusedOnce) or (is_unanswered and not refusal.other_zone):
+                raise type(error)(error.what, error.why, "try again: " + again) from cause
+            if refusal.other_zone and isinstance(error, OperationFailed):
+                raise type(error)(
+                    error.what, error.why, f"to buy it in {refusal.other_zone} instead: " + again
+                ) from cause
             wait = (
                 _wait_for_aws(refusal.faulty) if refusal.has_failed else "wait until it accepts it, or ask AWS Support"
             )
@@ -536,7 +541,7 @@ def _left_over(situation: Situation, faulty_id: str) -> LeftOver | None:
 
 def _is_purchase(hsm: Hsm, situation: Situation) -> bool:
     """Return whether a repair has ordered this very HSM."""
-    return any(purchase.replaces and purchase.hsm_id == hsm.hsm_id for purchase in situation.actions.purchases)
+    return any(purchase.replaces and purchase.hsm_id == hsm.hsm_id for purchase in situation.purchases)
 
 
 def _buys(faulty: FaultyHsm) -> bool:

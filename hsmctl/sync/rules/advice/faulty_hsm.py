@@ -99,7 +99,7 @@ class FaultyHsm:
     @property
     def _recent_purchases(self) -> list[Purchase]:
         situation = self.situation
-        return [purchase for purchase in situation.actions.purchases if situation.now - purchase.began <= RECENT]
+        return [purchase for purchase in situation.purchases if situation.now - purchase.began <= RECENT]
 
     @cached_property
     def _findings(self) -> list[SyncFinding]:
@@ -120,7 +120,7 @@ class FaultyHsm:
         line = situation.roster.line_of(other.hsm_id)
         if self.hsm.hsm_id in line or {self.hsm.hsm_id, other.hsm_id} in self._left_over_pairs:
             return True
-        purchases = filter(self._still_counts, situation.actions.purchases)
+        purchases = filter(self._still_counts, situation.purchases)
         if purposes := [purchase.replaces for purchase in purchases if purchase.replaces and purchase.hsm_id in line]:
             return purposes[0] in situation.roster.line_of(self.hsm.hsm_id)
         if other.zone != self.hsm.zone and other.zone in self._faulty_zones:
@@ -156,7 +156,7 @@ class FaultyHsm:
             return False
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
         is_younger = bool(own_times and other_times) and not have_counted_together
-        for purchase in situation.actions.purchases if is_younger else self._recent_purchases:
+        for purchase in situation.purchases if is_younger else self._recent_purchases:
             if purchase.hsm_id == other.hsm_id and purchase.despite_failure:
                 return present_ids.issuperset(purchase.beside)
         if self._has_enlarged_cluster(other, NEVER if is_younger else situation.now - RECENT):
@@ -170,7 +170,7 @@ class FaultyHsm:
     def _has_enlarged_cluster(self, other: Hsm, since: datetime) -> bool:
         """Return whether it alone was added outside hsmctl after a check since then, and can take this HSM's place."""
         situation = self.situation
-        was_ordered = any(purchase.hsm_id == other.hsm_id for purchase in situation.actions.purchases)
+        was_ordered = any(purchase.hsm_id == other.hsm_id for purchase in situation.purchases)
         if was_ordered or situation.in_sync_at(self.hsm.hsm_id, other.hsm_id) != NEVER:
             return False
         older_ids = {hsm.hsm_id for hsm in self._hsms} - {other.hsm_id}

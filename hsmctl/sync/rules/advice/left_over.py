@@ -38,7 +38,7 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
     """
     size = len(existing_hsms(situation.cluster))
     reporting_by_id = {hsm.hsm_id: hsm for hsm in reporting}
-    for purchase in situation.actions.purchases:
+    for purchase in situation.purchases:
         if not (purchase.faulty_id and purchase.original):
             continue
         successor = _successor(purchase, situation) or reporting_by_id.get(purchase.faulty_id)
@@ -50,7 +50,7 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
 
 def _ordered_size(purchase: Purchase, situation: Situation) -> int:
     """Return the size before the fault, plus later additions and the HSMs for faulty ones that are still there."""
-    purchases = situation.actions.purchases
+    purchases = situation.purchases
     present_ids = {hsm.hsm_id for hsm in existing_hsms(situation.cluster)}
     original_ids = {line_id for hsm_id in purchase.original for line_id in situation.roster.line_of(hsm_id)}
     unfinished = [
@@ -92,6 +92,6 @@ def _came_later(hsm: Hsm, purchase: Purchase, situation: Situation) -> bool:
 
 def _only_stranger(purchase: Purchase, hsms: Sequence[Hsm], situation: Situation) -> Hsm | None:
     """Return the one of these HSMs that has come since the repair was planned, without a known order."""
-    known_ids = {*purchase.original, *(other.hsm_id for other in situation.actions.purchases)}
+    known_ids = {*purchase.original, *(other.hsm_id for other in situation.purchases)}
     strangers = [hsm for hsm in hsms if known_ids.isdisjoint(situation.roster.line_of(hsm.hsm_id))]
     return strangers[0] if len(strangers) == 1 else None

@@ -239,7 +239,7 @@ class _MissingKeyAdvice:
             if problem.finding.key and problem.finding.name == finding.name and problem.finding.is_partial
         ]
         self._added_ids = situation.added_for_repair(self._faulty_ids)
-        self._purchases = list(filter(self._was_bought_for_problem, situation.actions.purchases))
+        self._purchases = list(filter(self._was_bought_for_problem, situation.purchases))
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
         first_ids = {*situation.with_successors(finding.first_hsms)}
         self._original_ids = first_ids or present_ids - {purchase.hsm_id for purchase in self._purchases}
@@ -552,7 +552,7 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
 
 def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
     """Return the step for an HSM that is being created or deleted."""
-    order_times = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id == hsm.hsm_id]
+    order_times = [purchase.began for purchase in situation.purchases if purchase.hsm_id == hsm.hsm_id]
     if hsm.state is HsmState.CREATE_IN_PROGRESS and any(situation.now - at >= _LONGEST_CREATION for at in order_times):
         says = f"{hsm.hsm_id} was ordered more than an hour ago, and is still being created."
         return NextStep(StepAction.EVIDENCE, "Ask AWS Support", says, due=True)
@@ -569,7 +569,7 @@ def _waits_for_aws(situation: Situation) -> Steps:
     for hsm in situation.cluster.hsms:
         if not hsm.state.settled:
             return (moving_hsm_step(hsm, situation),)
-    for purchase in situation.actions.purchases:
+    for purchase in situation.purchases:
         is_unlisted = bool(purchase.hsm_id) and not situation.roster.find(purchase.hsm_id)
         if is_unlisted and situation.now - purchase.ended < _LISTED_WITHIN:
             return (_wait_for_hsm_step(purchase.hsm_id, situation),)

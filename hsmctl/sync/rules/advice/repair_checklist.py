@@ -128,7 +128,7 @@ def finish_repair(repair: Repair, situation: Situation, began: datetime, now: da
     ticked only if they took place, because AWS may have copied the key by itself.
     """
     is_removed = repair.is_hsm_removed(situation)
-    was_bought = any(purchase.replaces in repair.faulty_ids for purchase in situation.actions.purchases)
+    was_bought = any(purchase.replaces in repair.faulty_ids for purchase in situation.purchases)
     if not repair.is_of_keys:  # the repair of a failed HSM ends with its removal
         # The first row of a failed HSM's list is the addition of its replacement.
         if not (is_removed and (was_bought or repair.rows[0].is_done)):
@@ -225,7 +225,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
     )
     is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.due_command_is("hsm wait"))
-    ordered_at = [purchase.began for purchase in situation.actions.purchases if purchase.hsm_id in bought_ids]
+    ordered_at = [purchase.began for purchase in situation.purchases if purchase.hsm_id in bought_ids]
     repair = replace(repair, subject=hsm.hsm_id, faulty_ids=(hsm.hsm_id,), began=min(ordered_at, default=None))
     return replace(repair, rows=rows, current=current, is_running=is_running)
 
@@ -245,7 +245,7 @@ class _MissingKeyRows:
         self._plain_list = plain_list
         self._since = finding.since or situation.now
         hsms = situation.cluster.hsms
-        bought_ids = {purchase.hsm_id for purchase in situation.actions.purchases if purchase.began >= self._since}
+        bought_ids = {purchase.hsm_id for purchase in situation.purchases if purchase.began >= self._since}
         original_ids = {*finding.first_hsms} or {hsm.hsm_id for hsm in hsms} - bought_ids
         original_ids -= situation.added_for_repair(finding.hsms)
         self._joined_hsms = [hsm for hsm in hsms if hsm.hsm_id not in original_ids]

@@ -58,6 +58,7 @@ class Purchase:
     """An HSM that hsmctl has ordered."""
 
     hsm_id: str
+    """Empty if AWS has not answered; only `Situation.purchases` tells whether an HSM has come of it."""
     began: datetime
     """When the operation that created the HSM started."""
     ended: datetime
@@ -191,6 +192,18 @@ class Situation:
     def roster(self) -> Roster:
         """The HSMs that the cluster has and had, as far as this machine and the team's checks have seen."""
         return self.own_roster.with_notes(self.observations).after(self.cluster, self.now)
+
+    @cached_property
+    def purchases(self) -> list[Purchase]:
+        """The orders that have brought an HSM. One without an answer has, if its AZ has a new HSM of no other order."""
+        orders = self.actions.purchases
+        bought_ids = {order.hsm_id for order in orders}
+
+        def has_brought_hsm(order: Purchase) -> bool:
+            lines = (self.roster.line_of(hsm.hsm_id) for hsm in self.cluster.hsms if hsm.zone == order.zone)
+            return any({*order.beside, *order.original, *bought_ids}.isdisjoint(line) for line in lines)
+
+        return [order for order in orders if order.hsm_id or has_brought_hsm(order)]
 
     @cached_property
     def problems(self) -> tuple[OpenProblem, ...]:
@@ -331,7 +344,7 @@ class Situation:
             if present_ids.issuperset(first_ids) and {*lacking_ids, *joined_ids}.intersection(faulty):
                 added_ids |= joined_ids
         if self.hold and self.actions.is_hold_for_keys:
-            for purchase in self.actions.purchases:
+            for purchase in self.purchases:
                 is_extra = purchase.began >= self.hold.set_at and present_ids.issuperset(purchase.beside)
                 if is_extra and {purchase.hsm_id, *purchase.beside}.intersection(faulty):
                     added_ids.add(purchase.hsm_id)
