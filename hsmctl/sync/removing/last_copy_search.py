@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import cache, cached_property, partial
+from functools import cached_property
 from itertools import count
 
 from hsmctl.aws.cluster import Cluster, Hsm
@@ -22,19 +22,19 @@ from hsmctl.connection import Connection
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember
-from hsmctl.state.rules.observation import NEVER, Memory, Observation, Topic
+from hsmctl.state.rules.observation import Memory, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
 from hsmctl.sync.checking.checks import SyncChecks
-from hsmctl.sync.evidence.earlier_counts import EarlierCounts
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.removal_counts import RemovalCountReader
+from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.listing.owner_passwords import password_command
 from hsmctl.sync.replicas.each_hsm_check import ReadingsContradict, ReplicaCliChecks
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
-from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
+from hsmctl.sync.rules.removing.decision import RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import RemovalRisks
 from hsmctl.sync.rules.removing.listed_copies import (
     PAUSES,
@@ -46,6 +46,7 @@ from hsmctl.sync.rules.removing.listed_copies import (
     why_incomplete,
     without_outdated_holders,
 )
+from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 _logger = logging.getLogger(__name__)
 BEFORE_DELETION = "checked before the deletion"
@@ -90,9 +91,12 @@ class LastCopySearch:
         self._obstacle = ""  # why the HSMs were not read one by one
         self._check()
         searched = None if is_preview else self._find_unshown()
+        counts_reader = connection.use(RemovalCountReader)
+        # The HSM may since have followed a deletion that an earlier check has found.
+        current_checks = self._observations if is_preview else [*filter(None, [self._report.observation])]
         decision = RemovalDecision(
             cluster=self._cluster,
-            counts=self._read_counts(),
+            counts=counts_reader.read(self._situation, self._leaving, current_checks),
             failed_ids=self._failed_ids,
             life=self._life,
             now=connection.clock.now(),
@@ -105,8 +109,9 @@ class LastCopySearch:
             gains_hsm=gains_hsm,
             is_plan=is_plan,
         )
-        self.decision = replace(decision, counts={hsm.hsm_id: self._with_earlier_counts(hsm) for hsm in decision.hsms})
+        self.decision = replace(decision, counts={hsm.hsm_id: counts_reader.with_earlier(hsm) for hsm in decision.hsms})
         self._note_last_counts()
+        self._note_surpluses()
 
     def risks(self) -> RemovalRisks:
         """Return what the decision has found, with what a refusal needs to advise."""
@@ -160,7 +165,8 @@ class LastCopySearch:
     def _situation(self) -> Situation:
         checks = self._connection.use(EvidenceChecks)
         situation = checks.situation(self._cluster, self._report.evidence, self._observations)
-        return replace(situation, unhealthy=self._failed_ids)
+        user_counts = self._report.evidence.series.get(USER_METRIC, {})
+        return replace(situation, unhealthy=self._failed_ids, user_counts=user_counts)
 
     def _find_unshown(self) -> list[OpenProblem]:
         """Search until every uneven key and user is shown on an HSM that stays, or waiting cannot help.
@@ -286,49 +292,14 @@ class LastCopySearch:
         except ReadingsContradict:
             checks.read_each_hsm(self._cluster, seconds=seconds_left())
 
-    def _read_counts(self) -> dict[str, RemovalCounts]:
-        """Read the counts up to the last ones of each leaving HSM."""
-        cluster = self._cluster
-        reader = self._connection.use(EarlierCounts)
-        recent = cache(partial(reader.recent, cluster))
-        series = self._report.evidence.series
-        # The HSM may since have followed a deletion that an earlier check has found.
-        current_checks = self._observations if self._is_preview else [*filter(None, [self._report.observation])]
-
-        def read(hsm_id: str) -> RemovalCounts:
-            keys = recent(KEY_METRIC)
-            if hsm_id in self._failed_ids or not keys.get(hsm_id):
-                keys = reader.until_last_of(cluster, hsm_id, KEY_METRIC, keys)
-            if hsm_id not in self._failed_ids:
-                return RemovalCounts(keys=keys, free_users=series.get(USER_METRIC, {}))
-            free_users = reader.until_last_of(cluster, hsm_id, USER_METRIC, recent(USER_METRIC))
-            is_merged = partial(reader.is_last_merged, cluster, hsm_id)
-            failed = next(hsm for hsm in cluster.hsms if hsm.hsm_id == hsm_id)
-            replacements = {hsm.hsm_id: NEVER for hsm in self.faulty(failed, keys).replacements}
-            purchases = self._situation.purchases
-            return RemovalCounts(
-                keys=keys,
-                free_users=free_users,
-                deletions=stored_deletions(current_checks, hsm_id),
-                are_merged=is_merged(KEY_METRIC, keys) or is_merged(USER_METRIC, free_users),
-                replacements=replacements | {bought.hsm_id: bought.ended for bought in purchases if bought.replaces},
-            )
-
-        try:
-            return {hsm_id: read(hsm_id) for hsm_id in self._leaving}
-        except HsmctlError as error:
-            unread = RemovalCounts(keys=series.get(KEY_METRIC, {}), free_users=series.get(USER_METRIC, {}))
-            return dict.fromkeys(self._leaving, replace(unread, error=str(error)))
-
-    def _with_earlier_counts(self, hsm: LeavingHsm) -> RemovalCounts:
-        if not hsm.may_have_stale_counts:
-            return hsm.counts
-        read = partial(self._connection.use(EarlierCounts).after_last_change, self._cluster, hsm.hsm_id)
-        try:
-            keys = read(KEY_METRIC, hsm.keys_cleared_at)
-            return replace(hsm.counts, earlier_keys=keys, earlier_free_users=read(USER_METRIC, hsm.in_sync_at))
-        except HsmctlError as error:
-            return replace(hsm.counts, error=str(error))
+    def _note_surpluses(self) -> None:
+        """Remember what is about to be reported. What several leaving HSMs share is the surplus of none of them."""
+        decision = self.decision
+        reported_ids = open_surpluses(decision.problems)
+        hsms = [hsm for hsm in decision.hsms if hsm.hsm_id in reported_ids or any(hsm.copies_at_risk())]
+        if len(decision.hsms) > 1:
+            hsms = [replace(decision, counts={hsm.hsm_id: hsm.counts}, searched=None).hsms[0] for hsm in hsms]
+        self._connection.use(ReportedRisks).note(self._cluster.cluster_id, hsms, self._observations)
 
     def _note_last_counts(self) -> None:
         """Store how a silent HSM compares with all the others. A preview stores only a surplus."""

@@ -10,17 +10,21 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.polling import Wait
 from hsmctl.base.secret import is_stored
 from hsmctl.change.operations import Playbook
+from hsmctl.change.playbook import Run
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import remaining_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.removing.last_copy import (
@@ -82,8 +86,17 @@ class RemovalCheck(Service):
         action = ClusterAction.DELETE_HSM
         playbook = playbook.with_required_check(action, SafetyCheck.LAST_COPY, recheck, _add_missing_check)
         runner = playbook.runners[action]
-        upgraded = replace(runner, upgrade=lambda step, plan: _without_most_keys(runner.upgrade(step, plan)))
+        upgraded = replace(
+            runner,
+            run=partial(self._delete, runner.run),
+            upgrade=lambda step, plan: _without_most_keys(runner.upgrade(step, plan)),
+        )
         return replace(playbook, runners={**playbook.runners, action: upgraded})
+
+    def _delete(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
+        step_results = yield from run(step, results)
+        self.use(ReportedRisks).note_deletion(results["cluster_id"], StepHsm.of(step.inputs).hsm)
+        return step_results
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a stored login and a client host."""

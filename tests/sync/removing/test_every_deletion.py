@@ -99,6 +99,49 @@ def test_once_a_removal_was_refused_the_advice_deletes_no_failed_hsm(scene_name)
         assert scene.faulty in scene.cluster.hsms
 
 
+def advice_of(scene, line="status orders"):
+    return " ".join(scene.run(line).out.split())
+
+
+def let_aws_replace(scene):
+    scene.cloud.begin_replacement(scene.cluster.cluster_id, scene.faulty)
+    waits(HOUR)(scene)
+
+
+def has_failed(scene):
+    return scene.faulty in scene.cloud.failed_ids(scene.cluster.cluster_id)
+
+
+@pytest.mark.sample(law=10, cases=["it has a key of KMS and is dead-status*", "it is silent-status*"])
+@pytest.mark.parametrize("line", ["status orders", "sync check orders"])
+@pytest.mark.parametrize("scene_name", AT_RISK | SAFE)
+def test_the_advice_and_the_preview_agree_and_a_risk_outlives_its_hsm(scene_name, line):
+    with playing(*(AT_RISK | SAFE)[scene_name]) as scene:
+        advice = advice_of(scene, line)
+        is_reported = bool(RISK.search(advice))
+        if is_reported:
+            assert "Waiting is enough" not in advice
+            assert "--repair" not in advice
+        if has_failed(scene):  # a working HSM has no preview: its plan lists the keys, and then refuses
+            assert "hsmctl hsm add" in advice or "--repair" in advice
+            assert is_reported == names_risk(delete(scene, "hsm replace --repair", "--dry-run")), advice
+        else:
+            is_reported = names_risk(delete(scene, "hsm replace --repair", "--dry-run"))
+        let_aws_replace(scene)
+        if is_reported:
+            assert re.search("(is|may be) lost", advice_of(scene)), advice
+
+
+@pytest.mark.parametrize("scene_name", SAFE)
+def test_a_harmless_hsm_leaves_no_problem_behind(scene_name):
+    with playing(*SAFE[scene_name]) as scene:
+        for line in ("status orders", "sync check orders"):
+            scene.run(line)
+        let_aws_replace(scene)
+        assert scene.run("sync check orders").code == ExitCode.OK
+        assert scene.run("status orders").code == ExitCode.OK
+
+
 @pytest.mark.parametrize("command", ["hsm remove", "hsm replace", "hsm replace --repair", "cluster scale to 0"])
 @pytest.mark.parametrize("scene_name", SAFE)
 def test_no_command_keeps_an_hsm_without_a_last_copy(scene_name, command):

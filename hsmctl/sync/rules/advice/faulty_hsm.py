@@ -18,6 +18,7 @@ from hsmctl.sync.rules.advice.situation import Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, lacked_keys
+from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
 
 
 @dataclass(frozen=True)
@@ -29,13 +30,27 @@ class FaultyHsm:
 
     @property
     def has_failed(self) -> bool:
-        """Whether AWS reports it as DEGRADED or unhealthy."""
+        """Whether it is DEGRADED, unhealthy or mute."""
         return any(hsm.hsm_id == self.hsm.hsm_id for hsm in self.situation.failed_hsms)
 
     @cached_property
     def lacked_keys(self) -> list[OpenProblem]:
         """The problems of the listed keys that it lacks, or probably lacks."""
         return lacked_keys(self.situation.problems, self.hsm.hsm_id)
+
+    @cached_property
+    def risks(self) -> list[CopyAtRisk]:
+        """What the preview of its repair would find to be at risk."""
+        leaving = self.situation.leaving(self.hsm.hsm_id)
+        return leaving.for_repair(leaving.decision.copies_at_risk(self.situation.now))
+
+    @property
+    def risk_sentence(self) -> str:
+        """Say what may be only on it; empty if nothing is known."""
+        if not self.risks:
+            return ""
+        kind = "user" if self.risks[0].is_user else "key"
+        return f"It may hold the last copy of a {kind}: {self.risks[0].says}."
 
     @property
     def certainly_lacks_keys(self) -> bool:
@@ -149,8 +164,10 @@ class FaultyHsm:
         situation = self.situation
         if not self.has_failed:
             return False
-        own_times = [sample.at for sample in situation.key_counts.get(self.hsm.hsm_id, ())]
-        other_times = [sample.at for sample in situation.key_counts.get(other.hsm_id, ())]
+        failed_counts = situation.failed_counts.get(self.hsm.hsm_id)
+        key_counts = failed_counts.keys if failed_counts else situation.key_counts
+        own_times = [sample.at for sample in key_counts.get(self.hsm.hsm_id, ())]
+        other_times = [sample.at for sample in key_counts.get(other.hsm_id, ())]
         have_counted_together = bool(own_times and other_times) and other_times[0] <= own_times[-1]
         if have_counted_together and own_times[-1] < min(other_times[-1], situation.now - FRESH):
             return False

@@ -7,7 +7,8 @@ one is `due`; if several are due, the operator chooses. Nothing is stored as don
 The advice for an HSM that has failed or lacks a key is `hsm replace --repair`. Where that is known to be refused, it is
 the single steps: hold, wait, add an HSM, verify it, release the hold, and remove the old HSM.
 
-A *faulty* HSM lacks a key, and a *failed* HSM is degraded or unhealthy. A *purchase* is an HSM that hsmctl has ordered.
+A *faulty* HSM lacks a key, and a *failed* HSM is degraded, unhealthy or mute.
+ A *purchase* is an HSM that hsmctl has ordered.
 A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's
 keys, or from a *reading* of each HSM separately. The keys of users that were not listed (`unlisted_owners`) show only
 in the counts.
@@ -33,7 +34,7 @@ from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
 from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
-from hsmctl.state.rules.observation import RECENT, Topic
+from hsmctl.state.rules.observation import RECENT
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
@@ -140,6 +141,8 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
         return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
     finding_steps = finding.steps
+    if finding.cause == GONE and any(step.due for step in finding_steps):
+        return finding_steps
     is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
     if (
         finding.kind is EvidenceKind.KEY
@@ -577,7 +580,7 @@ def _waits_for_aws(situation: Situation) -> Steps:
 
 
 def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
-    """Return the steps for an HSM that is degraded or unhealthy.
+    """Return the steps for an HSM that has failed.
 
     If it may have the last copy of a key, they add another and leave it there.
     """
@@ -594,7 +597,10 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
     faulty = FaultyHsm(hsm, situation)
     remaining_hsms = situation.remaining_hsms(leaving_ids)
     has_enough_hsms = len(remaining_hsms) >= 2 or len(situation.failed_hsms) == 1
-    add = _add_hsm_step(situation, leaving_ids, "AWS may do that itself.")
+    caveat = "AWS may do that itself."
+    if faulty.risks:
+        caveat = f"Do not remove {hsm.hsm_id}, and do not wait for AWS. {faulty.risk_sentence}"
+    add = _add_hsm_step(situation, leaving_ids, caveat)
     add = replace(add, done=(has_enough_hsms and bool(faulty.replacements)) or situation.has_spare(leaving_ids))
     if faulty.replacements and not add.done:
         for other in (FaultyHsm(failed, situation) for failed in situation.failed_hsms):
@@ -604,18 +610,16 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         return _mark_due(_support_step(situation, _REPLACEMENT_DID_NOT_HELP))
     is_checked = add.done and situation.were_checked(remaining_hsms)
     check = replace(_check_step(situation, "Check the keys of the other HSMs"), done=is_checked)
-    removal = situation.removal_of(leaving_ids)
-    keys_at_risk = [risk for risk in removal.unshown if risk.finding.subject.topic is Topic.KEYS]
-    (leaving,) = removal.hsms
-    noted, _ = noted_counts(situation.observations, hsm.hsm_id, max(situation.now - RECENT, leaving.in_sync_at))
-    counted_copies = [copy for copy in leaving.copies_at_risk() if not copy.has_missed_key]
-    if keys_at_risk or counted_copies or noted.is_at_risk:
-        kind = "user" if any(copy.is_user for copy in counted_copies) else "key"
+    noted, _ = noted_counts(
+        situation.observations, hsm.hsm_id, max(situation.now - RECENT, situation.in_sync_at(hsm.hsm_id))
+    )
+    last_copies = [copy for copy in faulty.risks if not copy.has_missed_key]
+    if last_copies or noted.is_at_risk:
+        kind = "user" if any(copy.is_user for copy in last_copies) else "key"
         why = f"{hsm.hsm_id} may hold the last copy of a {kind}, so do not remove it. {_AWS_IGNORES_HOLDS}"
         support = _support_step(situation, why)
         return *_mark_due(add, check, support)[:2], replace(support, due=True)
-    counts_suffice = leaving.has_equal_kms_counts and not removal.unshown
-    if situation.unlisted_owners and (noted.needs_listing or (leaving.has_missed_key and not counts_suffice)):
+    if faulty.risks or (situation.unlisted_owners and noted.needs_listing):
         return _mark_due(add, check, _listing_step(situation, leaving_ids))
     repair, release, last_check = _repair_steps(faulty, waiting_advice(hsm, situation))
     if situation.actions.refused_at and situation.now - situation.actions.refused_at <= _REFUSAL_LASTS:
@@ -633,6 +637,8 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
 def waiting_advice(failed: Hsm, situation: Situation) -> str:
     """Say whether it is enough to wait until AWS has replaced a failed HSM. By default, clients need two HSMs."""
     working_count = len(situation.remaining_hsms((failed.hsm_id,)))
+    if working_count >= REDUNDANT_MINIMUM and situation.leaving(failed.hsm_id).doubt:
+        return "AWS's replacement keeps the address, but the counts do not show whether a key would be lost with it."
     if working_count >= REDUNDANT_MINIMUM:
         return f"Waiting is enough, too: {working_count} HSMs still work, and AWS's replacement keeps the address."
     how_many = "only 1 HSM still works" if working_count else "no HSM works"

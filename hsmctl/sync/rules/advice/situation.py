@@ -42,8 +42,8 @@ from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
-from hsmctl.sync.rules.removing.decision import RemovalCounts, RemovalDecision
-from hsmctl.sync.rules.removing.listed_copies import is_at_risk
+from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
+from hsmctl.sync.rules.removing.listed_copies import is_at_risk, without_outdated_holders
 
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
@@ -171,9 +171,13 @@ class Situation:
     actions: EarlierActions = field(default_factory=EarlierActions)
     own_roster: Roster = field(default_factory=Roster)
     unhealthy: Collection[str] = ()
-    """The ids of the HSMs that CloudWatch reports as unhealthy."""
+    """The ids of the HSMs that CloudWatch reports as unhealthy, or that are mute."""
     key_counts: Samples = field(default_factory=dict)
     """CloudWatch's recent key counts, by HSM id."""
+    user_counts: Samples = field(default_factory=dict)
+    """The same for the free places for users."""
+    failed_counts: Mapping[str, RemovalCounts] = field(default_factory=dict)
+    """For each failed HSM, the counts that the plan of its repair would read."""
     has_client_hosts: bool = False
     has_stored_password: bool = True
     """Whether keys can be listed without a prompt, as a repair must."""
@@ -387,22 +391,34 @@ class Situation:
         return not is_at_risk(problem, leaving, [hsm.hsm_id for hsm in hsms], self.now)
 
     def removal_of(self, leaving: Collection[str]) -> RemovalDecision:
-        """Return what the decision about last copies says of these HSMs, from stored checks and recent counts alone."""
+        """Return what the decision about last copies says of these HSMs, from stored checks and counts alone."""
         hsm_ids = frozenset(leaving)
         if hsm_ids not in self._removals:
             self._removals[hsm_ids] = RemovalDecision(
                 cluster=self.cluster,
-                counts={
-                    hsm_id: RemovalCounts(keys=self.key_counts, deletions=stored_deletions(self.observations, hsm_id))
-                    for hsm_id in hsm_ids
-                },
+                counts={hsm_id: self._counts_of(hsm_id) for hsm_id in hsm_ids},
                 failed_ids=failed_hsm_ids(self.cluster, self.unhealthy),
                 now=self.now,
                 observations=self.observations,
-                problems=self.problems,
+                problems=without_outdated_holders(self.problems, self.observations),
                 evidence=ClusterEvidence(cluster_id=self.cluster.cluster_id, active=()),
+                gains_hsm=True,
             )
         return self._removals[hsm_ids]
+
+    def leaving(self, hsm_id: str) -> LeavingHsm:
+        """Return what `removal_of` says of one HSM."""
+        (hsm,) = self.removal_of((hsm_id,)).hsms
+        return hsm
+
+    def recent_counts(self, error: str = "") -> RemovalCounts:
+        """Return the counts that need no further request."""
+        return RemovalCounts(keys=self.key_counts, free_users=self.user_counts, error=error)
+
+    def _counts_of(self, hsm_id: str) -> RemovalCounts:
+        if hsm_id in self.failed_counts:
+            return self.failed_counts[hsm_id]
+        return replace(self.recent_counts(), deletions=stored_deletions(self.observations, hsm_id))
 
     @cached_property
     def _removals(self) -> dict[frozenset[str], RemovalDecision]:

@@ -28,6 +28,7 @@ from hsmctl.sync.rules.checking.required_keys import (
     settled_exit,
 )
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    SURPLUS,
     EvidenceKind,
     EvidenceLevel,
     NextStep,
@@ -167,7 +168,9 @@ def has_sync_problem(unresolved: Iterable[StoredFinding], required: RequiredUser
     if not required.is_only_counted:
         topics |= {Topic.LOGIN, Topic.CHECK}
     needless_logins = {Subject(Topic.LOGIN, user) for user in required.accepted}
-    subjects = {finding.subject for finding in unresolved if not finding.is_new} - needless_logins
+    # The check's own findings say what has become of a surplus.
+    lasting = (finding for finding in unresolved if not finding.is_new and finding.cause != SURPLUS)
+    subjects = {finding.subject for finding in lasting} - needless_logins
     return any(subject.topic in topics for subject in subjects)
 
 

@@ -52,6 +52,10 @@ GONE = "gone"
 """The cause of a finding about a reported key or user that no HSM lists any more."""
 LASTING_GAP = "lasting gap"
 """The cause of a finding about an HSM whose CloudWatch count of keys or users stays behind that of the others."""
+SURPLUS = "surplus"
+"""The cause of a stored problem about what only one HSM's counts show; see `removing/surplus.py`."""
+MUTE = "mute"
+"""The cause of a finding about an HSM that has failed although AWS does not say so."""
 NO_COUNTS = "no counts"
 """The cause of a finding about an HSM without a key count, while some keys can be compared only by count."""
 
@@ -345,7 +349,9 @@ class ClusterEvidence:
     degraded: tuple[str, ...] = ()
     """The ids of HSMs that AWS calls DEGRADED."""
     unhealthy: tuple[str, ...] = ()
-    """The ids of ACTIVE HSMs that CloudWatch reports as unhealthy; read only if an HSM seems to be silent."""
+    """The ids of ACTIVE HSMs that are unhealthy by CloudWatch, or mute; read only if an HSM seems to be silent."""
+    mute: tuple[str, ...] = ()
+    """Those of them whose metrics have stopped, while the client host misses that many."""
     counts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     """The latest CloudWatch values by metric and HSM; of one minute, if the HSMs have one in common."""
     series: Mapping[str, Samples] = field(default_factory=dict)

@@ -25,6 +25,7 @@ from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.rules.observation import Whose
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
+    MUTE,
     NO_COUNTS,
     USER_METRIC,
     ClusterEvidence,
@@ -184,12 +185,14 @@ def _connection_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
 
 
 def _unhealthy_hsm_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
-    """Report the HSMs that AWS calls unhealthy or DEGRADED, so that no client is blamed for their silence."""
+    """Report the unhealthy, mute and DEGRADED HSMs, so that no client is blamed for their silence."""
     kind = EvidenceKind.HSM
     level = EvidenceLevel.CONTROL
     for hsm_id in evidence.unhealthy:
         says = "Unhealthy, so its keys were not checked; AWS should replace it automatically"
-        yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level)
+        if hsm_id in evidence.mute:
+            says = f"It has failed: its metrics have stopped, and {evidence.host} misses an HSM"
+        yield SyncFinding(kind, hsm_id, says, SyncSeverity.UNSEEN, level, cause=MUTE if hsm_id in evidence.mute else "")
     for hsm_id in evidence.degraded:
         yield SyncFinding(kind, hsm_id, "AWS reports it as DEGRADED", SyncSeverity.NOTE, level)
 

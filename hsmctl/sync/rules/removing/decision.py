@@ -12,7 +12,7 @@ An HSM is *silent* if it has failed and the client host does not reach it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -23,7 +23,7 @@ from hsmctl.base.text_format import instant, pluralize, printable
 from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before, newest_ready
 from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
-from hsmctl.host.rules.user import KMS_USER
+from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.state.rules.observation import NEVER, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
@@ -89,8 +89,16 @@ class RemovalDecision:
         if self.searched is not None:
             return self.searched
         uneven = uneven_copies(self.problems, self.evidence, len(self.counts))
-        overdue = (problem for problem in uneven if not problem.finding.is_new)
+        overdue = (problem for problem in uneven if not problem.finding.is_new and not self._is_lacked_user(problem))
         return [problem for problem in overdue if is_at_risk(problem, self.counts, self.staying_ids, self.now)]
+
+    def _is_lacked_user(self, problem: OpenProblem) -> bool:
+        """Return whether a user is thought to be missing on leaving HSMs only. A search makes sure of that."""
+        finding = problem.finding
+        is_missing_user = (
+            finding.subject.topic is Topic.USERS and finding.is_partial and finding.cause != UserDefect.ROLE
+        )
+        return is_missing_user and bool(finding.hsms) and {*finding.hsms} <= self.counts.keys()
 
     @cached_property
     def unlisted_owners(self) -> tuple[str, ...] | None:
@@ -168,6 +176,10 @@ class LeavingHsm:
         if self.extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
 
+    def for_repair(self, copies: Iterable[CopyAtRisk]) -> list[CopyAtRisk]:
+        """Return those of the copies that stop even a repair, whose plan can rely on equal numbers of KMS's keys."""
+        return [copy for copy in copies if not (copy.has_missed_key and self.has_equal_kms_counts)]
+
     @cached_property
     def extra_keys(self) -> int:
         """How many more keys it has, or has had, than every HSM that stays."""
@@ -212,6 +224,24 @@ class LeavingHsm:
         decision = self.decision
         was_read = self.is_silent or decision.evidence.keys is None or not decision.obstacle
         return decision.unlisted_owners == (KMS_USER,) and bool(self._lacked_keys) and was_read and self.unlisted.agree
+
+    @property
+    def has_equal_counts(self) -> bool:
+        """Whether it has as many keys and users as the others, as far as their counts can show."""
+        return self.totals.agree and self.unlisted.agree and self._compare(self._users).agree
+
+    @property
+    def has_unnoted_surplus(self) -> bool:
+        """Whether it is silent with a surplus that no lag explains, and that `last_counts` has not stored yet."""
+        if not self.is_silent or self.counts.error or not (self._keys.has_settled and self._users.has_settled):
+            return False
+        noted, _ = noted_counts(self.decision.observations, self.hsm_id, self.keys_cleared_at)
+        return self.extra_keys > noted.extra_keys or self.extra_users > noted.extra_users
+
+    @property
+    def last_counted_at(self) -> datetime:
+        """When CloudWatch last counted its keys; NEVER if it has no count."""
+        return self._keys.last_at
 
     @property
     def doubt(self) -> str:

@@ -76,6 +76,16 @@ class RemovalRisks:
     password_command: str = ""
     """The command that says where the passwords of `owners_to_list` are."""
 
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether there is a `failure`."""
+        return bool(self.failure)
+
+    @property
+    def lacks_reading(self) -> bool:
+        """Whether an `obstacle` has kept the HSMs from being read one by one."""
+        return bool(self.obstacle)
+
 
 def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -> Precondition:
     """Return the precondition that no key or user is known to be only on the HSMs that are removed.

@@ -66,6 +66,15 @@ class CountsOverTime:
         """Whether no HSM that stays was counted at the time of its last count."""
         return self.last_at != NEVER and self._counted_then().isdisjoint(self.staying_ids)
 
+    @property
+    def has_settled(self) -> bool:
+        """Whether every HSM that stays was counted well after this one's last change, so that no lag is left."""
+        own_samples = self.samples.get(self.hsm_id, ())
+        changes = (new.at for old, new in pairwise(own_samples) if new.value != old.value)
+        changed_at = max(changes, default=NEVER)
+        last_times = (values[-1].at for values in map(self.samples.get, self.staying_ids) if values)
+        return all(last_at - changed_at >= FRESH for last_at in last_times)
+
     def compare_last(self, problems: Sequence[OpenProblem] = ()) -> UnlistedCounts:
         """Compare its last counts, however old, with those that the others had then.
 

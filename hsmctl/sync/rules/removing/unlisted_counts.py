@@ -37,6 +37,11 @@ class UnlistedCounts:
     """Whether the counts are so busy, or so few, that later ones can give another answer."""
 
     @property
+    def hidden_keys(self) -> int:
+        """The largest surplus that the counts of a busy cluster would not show."""
+        return self.smallest - 1
+
+    @property
     def agree(self) -> bool:
         """Whether the numbers were compared, and are equal as far as the counts can show."""
         return not self.doubt and not self.is_behind

@@ -1,0 +1,72 @@
+"""Finds out for a check what may be only on one HSM, and remembers what a check or a plan has said about that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import run_within
+from hsmctl.cluster.rules.safety_checks import has_keys
+from hsmctl.cluster.rules.staying import failed_hsm_ids
+from hsmctl.connection import Service
+from hsmctl.state.recall import recall_if_readable
+from hsmctl.state.remember import remember
+from hsmctl.state.rules.observation import Memory, Observation, Scope, Sighting
+from hsmctl.state.rules.open_problems import unclosed_problems
+from hsmctl.sync.evidence.removal_counts import RemovalCountReader
+from hsmctl.sync.rules.advice.situation import Situation
+from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts
+from hsmctl.sync.rules.removing.surplus import hsms_ahead, open_surpluses, surplus_observation
+
+
+class ReportedRisks(Service):
+    """A cluster without a failed HSM costs no request, and nothing is stored unless something has changed."""
+
+    def examine(
+        self, situation: Situation, report: CoverageReport | None, deadline: float | None
+    ) -> Mapping[str, RemovalCounts]:
+        """Return the value of `Situation.failed_counts`, and store which surpluses have begun or ended."""
+        if not has_keys(situation.cluster):
+            return {}
+        failed_ids = sorted(failed_hsm_ids(situation.cluster, situation.unhealthy))
+        failed_counts = self._failed_counts(situation, failed_ids, deadline) if failed_ids else {}
+        situation = replace(situation, failed_counts=failed_counts)
+        active_ids = {hsm.hsm_id for hsm in situation.cluster.active_hsms}
+        reported_ids = active_ids & open_surpluses(situation.problems).keys()
+        hsm_ids = {*failed_ids, *reported_ids, *(hsms_ahead(report) & active_ids if report else ())}
+        hsms = [situation.leaving(hsm_id) for hsm_id in sorted(hsm_ids)]
+        notes = [hsm.last_counts().observation(hsm.hsm_id, situation.now) for hsm in hsms if hsm.has_unnoted_surplus]
+        self.note(situation.cluster.cluster_id, hsms, situation.observations, notes)
+        return failed_counts
+
+    def note(
+        self,
+        cluster_id: str,
+        hsms: Sequence[LeavingHsm],
+        observations: Sequence[Observation],
+        notes: Iterable[Observation] = (),
+    ) -> None:
+        """Store what the decision has found for HSMs that it has each compared with all others, and these notes."""
+        changes = [surplus_observation(hsms, self.clock.now())] if hsms else []
+        if changes := [*changes, *notes]:
+            remember(self.connection.history, cluster_id, Memory(observations=tuple(observations)), changes)
+
+    def note_deletion(self, cluster_id: str, hsm_id: str) -> None:
+        """End the surplus of an HSM that hsmctl has deleted: the guard has cleared it, or its loss was accepted."""
+        memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
+        if surplus := open_surpluses(unclosed_problems(memory.observations)).get(hsm_id):
+            sightings = {surplus.finding.problem_id: Sighting.DELETED}
+            deletion = Observation(at=self.clock.now(), scope=Scope(), sightings=sightings)
+            remember(self.connection.history, cluster_id, memory, [deletion])
+
+    def _failed_counts(
+        self, situation: Situation, failed_ids: Sequence[str], deadline: float | None
+    ) -> Mapping[str, RemovalCounts]:
+        read = partial(self.use(RemovalCountReader).of_failed_hsms, situation, failed_ids)
+        try:
+            return run_within(read, "CloudWatch", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:
+            return dict.fromkeys(failed_ids, situation.recent_counts(error=str(error)))

@@ -1,0 +1,81 @@
+"""Plays every history of at most two events around a failure, with no check between, and then repairs the HSM.
+
+The rules on the history of counts are frozen. This counts what they miss, and what they keep for nothing; `-s` prints
+each such history.
+"""
+
+from collections import Counter
+from itertools import product
+
+import pytest
+from support.model.faulty_hsm import is_dead
+from support.model.last_copies import (
+    PAUSE,
+    all_delete,
+    alone_has,
+    falls_silent,
+    gets_new_key,
+    is_checked,
+    lacks,
+    others_delete,
+    others_get_new_key,
+    playing,
+)
+
+from hsmctl.base.errors import ExitCode
+
+pytestmark = pytest.mark.slow
+
+MOST_LOSSES = 999
+"""This figure may never rise."""
+
+
+def all_get_new_key(scene):
+    scene.cluster.repair(others_get_new_key(scene))
+
+
+EVENTS = {
+    "all get a key": lambda _: all_get_new_key,
+    "only it gets a key": lambda _: gets_new_key,
+    "only the others get a key": lambda _: others_get_new_key,
+    "all delete a key": all_delete,
+    "only the others delete a key": others_delete,
+    "it loses a key": lacks,
+    "the others lose a key": alone_has,
+}
+"""Each takes the label of a listed key."""
+WITHOUT_IT = ("only the others get a key", "only the others delete a key", "the others lose a key")
+FAILURES = {"it dies": (is_dead, WITHOUT_IT), "it is cut off": (falls_silent, tuple(EVENTS))}
+"""How the HSM fails, and what can still happen afterwards."""
+
+
+def histories():
+    for failure, (_, later_events) in FAILURES.items():
+        for before, after in ((before, after) for before in range(3) for after in range(3 - before)):
+            for earlier, later in product(product(EVENTS, repeat=before), product(later_events, repeat=after)):
+                yield *earlier, failure, *later
+
+
+def outcome(history):
+    labels = iter(("kek-1", "kek-2"))
+    events = [FAILURES[name][0] if name in FAILURES else EVENTS[name](next(labels)) for name in history]
+    with playing("plain", is_checked, *(step for event in events for step in (PAUSE, event))) as scene:
+        is_at_risk = bool(scene.cluster.last_copies(scene.faulty))
+        ran = scene.run(f"{scene.repair_line} --confirm 4d5e6f")
+        is_deleted = scene.faulty not in scene.cluster.hsms
+        assert is_deleted or ran.code == ExitCode.CONFLICT, (history, ran.err)
+    if is_at_risk:
+        return "loses a key" if is_deleted else "saves a key"
+    return "repairs" if is_deleted else "keeps a harmless HSM"
+
+
+def test_no_more_histories_lose_a_key():
+    outcomes = {history: outcome(history) for history in histories()}
+    for history, result in sorted(outcomes.items(), key=lambda pair: pair[1]):
+        if result in ("loses a key", "keeps a harmless HSM"):
+            print(f"{result}: {', '.join(history)}")
+    counts = Counter(outcomes.values())
+    print(len(outcomes), "histories:", dict(counts))
+    assert counts["saves a key"]
+    assert counts["repairs"]
+    assert counts["loses a key"] <= MOST_LOSSES

@@ -1,0 +1,149 @@
+"""A surplus that was reported is an open problem, which outlives its HSM."""
+
+import re
+from dataclasses import replace
+
+import pytest
+from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded, is_mute
+from support.model.last_copies import (
+    PAUSE,
+    UNLISTED_KEYS,
+    alone_has,
+    falls_silent,
+    gets_new_key,
+    gets_new_user,
+    lacks,
+    others_get_new_key,
+    playing,
+    waits,
+)
+from support.model.timeline import DAY, HOUR, MINUTE
+from support.model.walk import walking
+
+from hsmctl.base.errors import ExitCode
+
+CONFIRM = "--confirm 4d5e6f"
+HAS_SURPLUS = ("unlisted user", gets_new_key, waits(HOUR))
+
+
+def status(scene):
+    return " ".join(scene.run("status orders").out.split())
+
+
+def is_replaced(scene):
+    scene.cloud.begin_replacement(scene.cluster.cluster_id, scene.faulty)
+    waits(HOUR)(scene)
+
+
+@pytest.mark.parametrize("end", [PAUSE, is_degraded, is_dead])
+@pytest.mark.parametrize(("event", "what"), [(gets_new_key, "A key"), (gets_new_user, "A user")])
+def test_what_status_has_counted_may_be_lost_with_the_hsm(event, what, end):
+    with playing("unlisted user", event, waits(HOUR), end) as scene:
+        status(scene)
+        is_replaced(scene)
+        assert f"{what} may be lost: {scene.faulty} counted more" in status(scene)
+
+
+def test_the_printed_dismissal_ends_it():
+    with playing(*HAS_SURPLUS, is_dead, status, is_replaced) as scene:
+        assert scene.run("sync check orders").code == ExitCode.NO
+        (dismissal,) = re.findall("hsmctl (sync dismiss .*)", scene.run("status orders").out)
+        assert scene.run(dismissal).code == ExitCode.OK
+        assert scene.run("sync check orders").code == ExitCode.OK
+        assert scene.run("status orders").code == ExitCode.OK
+
+
+def test_no_backup_from_after_its_death_is_named():
+    with playing(*HAS_SURPLUS, waits(DAY), PAUSE) as scene:
+        earlier = max(scene.cloud.backups(scene.cluster.cluster_id), key=lambda backup: backup.created)
+        for event in (is_dead, waits(2 * DAY), status, is_replaced):
+            event(scene)
+        assert f"(backups that may have it: {earlier.backup_id}" in status(scene)
+
+
+def test_equal_counts_end_it_while_the_hsm_works():
+    with playing(*HAS_SURPLUS, status) as scene:
+        (label,) = scene.cluster.last_copies(scene.faulty)
+        scene.cluster.repair(label)
+        for event in (PAUSE, status, is_replaced):
+            event(scene)
+        assert scene.run("status orders").code == ExitCode.OK
+
+
+def test_equal_counts_do_not_end_it_on_a_failed_hsm():
+    with playing(*HAS_SURPLUS, falls_silent, status, others_get_new_key, waits(2 * HOUR), status, is_replaced) as scene:
+        assert "A key may be lost" in status(scene)
+
+
+def test_a_surplus_that_only_a_plan_has_reported_counts_too():
+    with playing("unlisted user", gets_new_key) as scene:
+        scene.run("cluster scale orders --to 1 --dry-run")
+        scene.run(f"hsm remove {scene.faulty} --dry-run")
+        is_replaced(scene)
+        assert "A key may be lost" in status(scene)
+
+
+def test_a_loss_that_the_operator_has_accepted_is_not_reported_again():
+    with playing(*HAS_SURPLUS, status) as scene:
+        removal = scene.run(f"hsm remove {scene.faulty} --allow-unequal test --allow-last-copy test {CONFIRM}")
+        assert removal.code == ExitCode.OK
+        assert "may be lost" not in status(scene)
+
+
+def test_a_listed_key_is_reported_once():
+    with playing("plain", alone_has("kek-2"), waits(HOUR), status) as scene:
+        scene.run("sync check orders")
+        is_replaced(scene)
+        assert status(scene).count("may be lost") == 1
+
+
+def test_a_copy_in_progress_is_no_surplus():
+    with playing("unlisted user", gets_new_key, status, is_replaced) as scene:
+        assert "may be lost" not in status(scene)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("end", [is_dead, is_degraded])
+def test_the_lag_of_a_busy_cluster_is_no_surplus(seed, end):
+    with walking(replace(SETTINGS["key store"], seed=seed, changes_an_hour=600)) as walk:
+        scene = FaultyScene(walk)
+        for event in (waits(20 * MINUTE), waits(20 * MINUTE), end, *[waits(3 * MINUTE), status] * 4, is_replaced):
+            event(scene)
+        assert "may be lost" not in status(scene)
+
+
+def test_unread_counts_end_nothing_and_call_no_waiting_enough():
+    with playing(*HAS_SURPLUS, is_degraded, status) as scene:
+        scene.cloud.obstacles.add("metrics denied")
+        assert "Waiting is enough" not in status(scene)
+        scene.cloud.obstacles.clear()
+        is_replaced(scene)
+        assert "A key may be lost" in status(scene)
+
+
+@pytest.mark.parametrize("end", [PAUSE, is_dead])
+def test_counts_of_7_7_and_6_keep_an_hsm_with_7(end):
+    with playing("unlisted user", lacks(UNLISTED_KEYS[0]), waits(HOUR)) as scene:
+        _, scene.faulty, _ = scene.cluster.hsms
+        for event in (end, waits(HOUR)):
+            event(scene)
+        removal = scene.run(f"hsm remove {scene.faulty} --allow-unequal test --dry-run")
+        assert "than an HSM that remains" in removal.out
+
+
+def test_status_leads_to_the_repair_of_a_mute_hsm():
+    with playing("plain", is_mute, waits(HOUR)) as scene:
+        assert "hsmctl sync check" in status(scene)
+        assert f"hsm replace {scene.faulty} --repair" in scene.run("sync check orders").out
+        assert f"hsm replace {scene.faulty} --repair" in status(scene)
+        assert scene.run(f"{scene.repair_line} {CONFIRM}").code == ExitCode.OK
+        waits(HOUR)(scene)
+        assert scene.run("status orders").code == ExitCode.OK
+
+
+@pytest.mark.parametrize("end", [is_dead, is_degraded])
+def test_status_forgets_the_hsm_that_a_check_has_missed_once_aws_has_replaced_it(end):
+    with playing("plain", end) as scene:
+        scene.run("sync check orders")
+        is_replaced(scene)
+        assert scene.faulty not in status(scene)
