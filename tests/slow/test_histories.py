@@ -51,7 +51,7 @@ FAILURES = {"it dies": (is_dead, WITHOUT_IT), "it is cut off": (falls_silent, tu
 
 def histories():
     for failure, (_, later_events) in FAILURES.items():
-        for before, after in ((before, after) for before in range(3) for after in range(3 - before)):
+        for before, after in ((0, 0), (1, 0), (0, 1), (2, 0), (1, 1), (0, 2)):
             for earlier, later in product(product(EVENTS, repeat=before), product(later_events, repeat=after)):
                 yield *earlier, failure, *later
 
@@ -73,9 +73,9 @@ def test_no_more_histories_lose_a_key():
     outcomes = {history: outcome(history) for history in histories()}
     for history, result in sorted(outcomes.items(), key=lambda pair: pair[1]):
         if result in ("loses a key", "keeps a harmless HSM"):
-            print(f"{result}: {', '.join(history)}")
+            print(f"{result}: {', '.join(history)}")  # noqa: T201 - the kinds in the manual
     counts = Counter(outcomes.values())
-    print(len(outcomes), "histories:", dict(counts))
+    print(len(outcomes), "histories:", dict(counts))  # noqa: T201 - the figures of the manual
     assert counts["saves a key"]
     assert counts["repairs"]
     assert counts["loses a key"] <= MOST_LOSSES

@@ -129,7 +129,8 @@ def test_the_advice_and_the_preview_agree_and_a_risk_outlives_its_hsm(scene_name
             is_reported = names_risk(delete(scene, "hsm replace --repair", "--dry-run"))
         let_aws_replace(scene)
         if is_reported:
-            assert re.search("(is|may be) lost", advice_of(scene)), advice
+            later = advice_of(scene)
+            assert "may be lost" in later or any(f" {name} " in later for name in scene.lost_items), later
 
 
 @pytest.mark.parametrize("scene_name", SAFE)

@@ -5,6 +5,7 @@ unlisted is treated alike, because that can hide a surplus.
 
     the HSM works, and its counts equal the others'      the problem ends
     the decision finds nothing at risk, without a doubt  it ends
+    the problems of listed keys or users account for it  it ends, and these go on
     hsmctl deletes the HSM                               it ends
     the HSM leaves in another way                        something may be lost; only a dismissal ends it
 
@@ -63,14 +64,18 @@ def hsms_ahead(report: CoverageReport) -> set[str]:
     """Return the HSMs that a check has found to count more keys or users than all others, and not just for a moment."""
     hsm_ids = set()
     for finding in report.findings:
-        if finding.kind is EvidenceKind.COUNT and finding.hsms and finding.severity is not SyncSeverity.NOTE:
-            # A finding names the HSMs with the lower values, and that of users is the number of free places.
-            ahead_ids = {*finding.hsms}
-            if finding.name == KEY_METRIC:
-                ahead_ids = {*report.evidence.counts.get(KEY_METRIC, ())} - ahead_ids
+        if finding.kind is EvidenceKind.COUNT and finding.hsms and _has_lasted(finding, report.evidence.at):
+            ahead_ids = {*report.evidence.counts.get(finding.name, ())} - {*finding.hsms}
             if len(ahead_ids) == 1:
                 hsm_ids |= ahead_ids
     return hsm_ids
+
+
+def _has_lasted(gap: SyncFinding, now: datetime | None) -> bool:
+    """Return whether a gap is more than a lag. One of users can stay a note, because only 15 minutes are read."""
+    if gap.severity is not SyncSeverity.NOTE:
+        return True
+    return gap.name != KEY_METRIC and bool(now and gap.since and now - gap.since >= 2 * FRESH)
 
 
 def surplus_observation(hsms: Iterable[LeavingHsm], now: datetime) -> Observation:
@@ -79,28 +84,24 @@ def surplus_observation(hsms: Iterable[LeavingHsm], now: datetime) -> Observatio
     sightings = {}
     for hsm in hsms:
         stored = open_surpluses(hsm.decision.problems).get(hsm.hsm_id)
-        copies = [] if hsm.has_equal_counts and not hsm.has_failed else _unnamed_copies(hsm)
-        if copies:
-            finding = _finding(hsm, copies)
+        copies = [] if hsm.has_equal_counts and not hsm.has_failed else hsm.for_repair(hsm.copies_at_risk())
+        if unnamed_copies := [copy for copy in copies if not _has_own_problem(copy, hsm)]:
+            finding = _finding(hsm, unnamed_copies)
             if stored is None or stored.finding.details != finding.details:
                 findings.append(finding)
-        elif stored and _was_compared(hsm, _details(stored)):
+        elif stored and (any(copy.surplus or copy.is_user for copy in copies) or _was_compared(hsm, _details(stored))):
             sightings[stored.finding.problem_id] = Sighting.IN_ORDER
     return Observation(at=now, scope=Scope(), findings=tuple(findings), sightings=sightings)
 
 
-def _unnamed_copies(hsm: LeavingHsm) -> list[CopyAtRisk]:
-    """Return what is at risk on it, without what the problem of a listed key or user keeps in mind already."""
-    uneven = (problem.finding for problem in hsm.decision.unshown)
-    named = [finding for finding in uneven if finding.is_partial and hsm.hsm_id not in finding.hsms]
-    named_users = sum(finding.subject.topic is Topic.USERS for finding in named)
-
-    def is_named(copy: CopyAtRisk) -> bool:
-        if copy.is_user:
-            return 0 < hsm.extra_users <= named_users
-        return copy.is_out_of_reach or 0 < copy.surplus <= len(named) - named_users
-
-    return [copy for copy in hsm.for_repair(hsm.copies_at_risk()) if not is_named(copy)]
+def _has_own_problem(copy: CopyAtRisk, hsm: LeavingHsm) -> bool:
+    """Return whether the problems of listed keys or users account for it, and know that only this HSM has them."""
+    findings = (problem.finding for problem in hsm.decision.unshown)
+    sole = [finding for finding in findings if finding.is_partial and {*finding.hsms} == hsm.decision.staying_ids]
+    sole_users = sum(finding.subject.topic is Topic.USERS for finding in sole)
+    if copy.is_user:
+        return 0 < hsm.extra_users <= sole_users
+    return copy.is_out_of_reach or 0 < copy.surplus <= len(sole) - sole_users
 
 
 def _was_compared(hsm: LeavingHsm, stored: _Details) -> bool:
@@ -161,7 +162,7 @@ def loss_findings(
             headline=f"A {what} {says}",
             cause=GONE,
             since=problem.found_in.at,
-            effect=f"At {format_minute(problem.found_in.at)}, {problem.finding.says}.",
+            effect=f"Found at {format_minute(problem.found_in.at)}: {problem.finding.says}.",
             steps=_loss_steps(hsm_id, cluster.cluster_id),
         )
 
