@@ -11,6 +11,7 @@ import pytest
 from support.model.faulty_hsm import is_dead
 from support.model.last_copies import (
     PAUSE,
+    UNLISTED_KEYS,
     all_delete,
     alone_has,
     falls_silent,
@@ -26,8 +27,10 @@ from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.slow
 
-MOST_LOSSES = 999
-"""This figure may never rise."""
+LABELS = {"plain": ("kek-1", "kek-2"), "unlisted user": UNLISTED_KEYS}
+"""By setting, the keys that are lost or deleted."""
+MOST_LOSSES = {"plain": 36, "unlisted user": 999}
+"""These figures may never rise."""
 
 
 def all_get_new_key(scene):
@@ -43,7 +46,7 @@ EVENTS = {
     "it loses a key": lacks,
     "the others lose a key": alone_has,
 }
-"""Each takes the label of a listed key."""
+"""Each takes the label of a key."""
 WITHOUT_IT = ("only the others get a key", "only the others delete a key", "the others lose a key")
 FAILURES = {"it dies": (is_dead, WITHOUT_IT), "it is cut off": (falls_silent, tuple(EVENTS))}
 """How the HSM fails, and what can still happen afterwards."""
@@ -56,10 +59,10 @@ def histories():
                 yield *earlier, failure, *later
 
 
-def outcome(history):
-    labels = iter(("kek-1", "kek-2"))
+def outcome(setting, history):
+    labels = iter(LABELS[setting])
     events = [FAILURES[name][0] if name in FAILURES else EVENTS[name](next(labels)) for name in history]
-    with playing("plain", is_checked, *(step for event in events for step in (PAUSE, event))) as scene:
+    with playing(setting, is_checked, *(step for event in events for step in (PAUSE, event))) as scene:
         is_at_risk = bool(scene.cluster.last_copies(scene.faulty))
         ran = scene.run(f"{scene.repair_line} --confirm 4d5e6f")
         is_deleted = scene.faulty not in scene.cluster.hsms
@@ -69,8 +72,9 @@ def outcome(history):
     return "repairs" if is_deleted else "keeps a harmless HSM"
 
 
-def test_no_more_histories_lose_a_key():
-    outcomes = {history: outcome(history) for history in histories()}
+@pytest.mark.parametrize("setting", LABELS)
+def test_no_more_histories_lose_a_key(setting):
+    outcomes = {history: outcome(setting, history) for history in histories()}
     for history, result in sorted(outcomes.items(), key=lambda pair: pair[1]):
         if result in ("loses a key", "keeps a harmless HSM"):
             print(f"{result}: {', '.join(history)}")  # noqa: T201 - the kinds in the manual
@@ -78,4 +82,4 @@ def test_no_more_histories_lose_a_key():
     print(len(outcomes), "histories:", dict(counts))  # noqa: T201 - the figures of the manual
     assert counts["saves a key"]
     assert counts["repairs"]
-    assert counts["loses a key"] <= MOST_LOSSES
+    assert counts["loses a key"] <= MOST_LOSSES[setting]

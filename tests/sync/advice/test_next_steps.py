@@ -173,7 +173,7 @@ def test_the_override_for_a_key_store_is_not_advised_if_it_could_lose_a_user():
 
 @pytest.mark.parametrize(
     ("hsm_id", "minutes", "title"),
-    [(NEW.hsm_id, 1, "Wait until AWS"), (NEW.hsm_id, 3, "Ask AWS Support"), ("", 1, "Ask AWS Support")],
+    [(NEW.hsm_id, 1, "Wait until AWS"), (NEW.hsm_id, 3, "Ask AWS Support"), ("", 1, "Replace hsm-")],
 )
 def test_an_hsm_that_was_just_ordered_is_awaited_before_aws_lists_it(hsm_id, minutes, title):
     order = replace(BOUGHT, hsm_id=hsm_id, ended=NOW - minutes * MINUTE)
