@@ -112,13 +112,19 @@ def test_the_lag_of_a_busy_cluster_is_no_surplus(seed, end):
         assert "may be lost" not in status(scene)
 
 
-def test_unread_counts_end_nothing_and_call_no_waiting_enough():
+def test_unread_counts_end_nothing():
     with playing(*HAS_SURPLUS, is_degraded, status) as scene:
         scene.cloud.obstacles.add("metrics denied")
-        assert "Waiting is enough" not in status(scene)
+        assert "may hold the last copy" in status(scene)
         scene.cloud.obstacles.clear()
         is_replaced(scene)
         assert "A key may be lost" in status(scene)
+
+
+def test_waiting_is_not_called_enough_while_the_counts_are_unread():
+    with playing("plain", is_degraded) as scene:
+        scene.cloud.obstacles.add("metrics denied")
+        assert "the counts do not show whether a key would be lost" in status(scene)
 
 
 @pytest.mark.parametrize("end", [PAUSE, is_dead])

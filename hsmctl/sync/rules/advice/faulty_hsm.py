@@ -19,6 +19,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import Certainty, SyncFinding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys, lacked_keys
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
+from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 
 @dataclass(frozen=True)
@@ -40,9 +41,13 @@ class FaultyHsm:
 
     @cached_property
     def risks(self) -> list[CopyAtRisk]:
-        """What the preview of its repair would find to be at risk."""
+        """What the preview of its repair would find to be at risk; if the counts cannot tell, what they showed before."""
         leaving = self.situation.leaving(self.hsm.hsm_id)
-        return leaving.for_repair(leaving.decision.copies_at_risk(self.situation.now))
+        copies = leaving.for_repair(leaving.decision.copies_at_risk(self.situation.now))
+        reported = open_surpluses(self.situation.problems).get(self.hsm.hsm_id)
+        if reported and leaving.doubt and not copies:
+            return [CopyAtRisk(self.hsm.hsm_id, reported.finding.says, is_unlisted=True)]
+        return copies
 
     @property
     def risk_sentence(self) -> str:
