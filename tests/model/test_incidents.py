@@ -142,6 +142,8 @@ def test_an_hsm_that_lacks_listed_keys_may_hold_a_last_copy_whatever_it_counts(l
         refused = scene.run(line)
         assert refused.code == ExitCode.CONFLICT
         assert "has already missed a key" in refused.out
+        if not is_reached:  # the HSM that the host misses may be another one
+            line += " --allow-outage x --allow-single-az x"
         assert scene.run(f"{line} --allow-last-copy x").code == ExitCode.OK
 
 

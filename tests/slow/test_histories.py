@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 LABELS = {"plain": ("kek-1", "kek-2"), "unlisted user": UNLISTED_KEYS}
 """By setting, the keys that are lost or deleted."""
-MOST_LOSSES = {"plain": 36, "unlisted user": 999}
+MOST_LOSSES = {"plain": 36, "unlisted user": 34}
 """These figures may never rise."""
 
 

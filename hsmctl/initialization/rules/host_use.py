@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
-from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
@@ -115,7 +115,7 @@ def other_clusters(cluster: Cluster, clusters: Iterable[Cluster]) -> list[Cluste
 
 
 def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
-    """Map the address of each HSM that hsmctl created or deleted to the cluster that had it last, deleted or not.
+    """Map each deleted HSM's address to the cluster that had it last, even if that cluster is deleted too.
 
     Args:
         operations: The changes that hsmctl has run, from its journal.
@@ -124,24 +124,26 @@ def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
     for operation in operations:
         if operation.plan.region != region:
             continue
-        for record in operation.steps:
-            if record.step.action == ClusterAction.WAIT_HSM:  # AWS may have replaced that HSM since
-                owners |= {value: operation.target for name, value in record.found.items() if name.endswith("_address")}
         for deletion in hsm_deletions(record.step for record in operation.steps if record.changed):
             owners[deletion.address or ""] = operation.target
     return owners
 
 
 def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
-    """Return the addresses of hsmctl's HSMs that no other cluster has now or will ask for after parking.
+    """Return the addresses of deleted HSMs that no other cluster has now or will ask for after parking.
 
     A parked cluster asks for its old addresses when it gets HSMs again, so an address whose last owner is one of
-    `others` stays reserved.
+    `others` stays reserved. An HSM that an open operation of this cluster has created counts too, because AWS may have
+    replaced it since.
     """
     other_ids = {other.cluster_id for other in others}
     addresses = {
         address for address, owner in last_owners(operations, cluster.region).items() if owner not in other_ids
     }
+    for operation in operations:
+        if operation.state is OperationState.OPEN and operation.target == cluster.cluster_id:
+            waits = (record for record in operation.steps if record.step.action == ClusterAction.WAIT_HSM)
+            addresses.update(value for wait in waits for name, value in wait.found.items() if name.endswith("_address"))
     return addresses.difference(*map(hsm_addresses, others))
 
 

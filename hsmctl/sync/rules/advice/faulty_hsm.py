@@ -41,7 +41,7 @@ class FaultyHsm:
 
     @cached_property
     def risks(self) -> list[CopyAtRisk]:
-        """What the preview of its repair would find to be at risk; if the counts cannot tell, what they showed before."""
+        """What the preview of its repair would find at risk; if the counts cannot tell, what they once showed."""
         leaving = self.situation.leaving(self.hsm.hsm_id)
         copies = leaving.for_repair(leaving.decision.copies_at_risk(self.situation.now))
         reported = open_surpluses(self.situation.problems).get(self.hsm.hsm_id)
