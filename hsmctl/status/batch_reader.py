@@ -96,4 +96,4 @@ def _without_time_series(status: ClusterStatus) -> ClusterStatus:
     """Drop CloudWatch's data points: they take the most memory, and no exported metric is made from them later."""
     if status.facts is None:
         return status
-    return replace(status, facts=replace(status.facts, unhealthy=None, sessions=None, coverage=None))
+    return replace(status, facts=replace(status.facts, unhealthy=None, sessions=None, coverage=None, failed_counts={}))

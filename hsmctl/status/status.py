@@ -5,7 +5,7 @@ Each answer or error becomes a field of the cluster's `Facts`, so a source that 
 then turns the facts into problems. `read_regions` does all this for several regions at once.
 
 The fact `coverage` is the evidence on whether every HSM has every key and user; by default that is only CloudWatch's
-counts. Nothing here changes anything, uses a key or logs in, and only the option `host` involves a client host.
+counts. Nothing here changes a cluster, uses a key or logs in, and only the option `host` involves a client host.
 """
 
 from __future__ import annotations
@@ -59,6 +59,7 @@ from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.checking.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.evidence.new_hsms import new_hsms
+from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.listing.owner_passwords import password_command
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.situation import EarlierActions, earlier_actions
@@ -236,12 +237,15 @@ class StatusChecks(Service):
         """Turn a cluster's facts into its status.
 
         If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
-        CloudTrail, so it is not done in advance.
+        CloudTrail, so it is not done in advance. Nor is reading the counts of a failed HSM.
         """
         store_passwords = password_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
         refused_passwords = self._refused_passwords(facts, deadline)
         facts = replace(facts, other_passwords=self._other_passwords(facts))
-        facts = replace(facts, refused_passwords=refused_passwords, password_command=store_passwords)
+        failed_counts = self.use(ReportedRisks).examine(facts.situation, value_or(facts.coverage, None), deadline)
+        facts = replace(
+            facts, refused_passwords=refused_passwords, password_command=store_passwords, failed_counts=failed_counts
+        )
         status = cluster_status(facts, options.oldest_backup)
         ids_without_metrics = frozenset(
             hsm_id for problem in status.problems for hsm_id in hsms_without_metrics(problem, facts)

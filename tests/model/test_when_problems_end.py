@@ -17,7 +17,7 @@ from hsmctl.host.rules.client_check import ClientAspect
 from hsmctl.state.rules.observation import Topic
 
 WITHOUT_ROW = {
-    Topic.TOKENS: "the model has no tokens, baselines or KMS; their comparisons have tests of their own",
+    Topic.TOKENS: "the model has no tokens, baselines or KMS; these and a surplus have tests of their own",
     ClientAspect.REACHED: "a host that cannot be read stores nothing",
     ClientAspect.KEY_OPERATIONS: "it concerns only hsmctl, and is not stored",
     **dict.fromkeys(

@@ -98,7 +98,7 @@ def test_hsms_are_counted_and_an_unknown_state_is_not_waited_for():
 
 
 def test_no_hsm_and_no_value_are_neither_healthy_nor_unhealthy():
-    assert list(judge_health(NO_HSMS, {})) == []
+    assert list(judge_health(replace(FACTS, cluster=NO_HSMS), {})) == []
     assert not replace(FACTS, unhealthy=Ok({})).is_unhealthy(HSMS[0])
     assert ClusterStatus(cluster=NO_HSMS, findings=()).severity is StatusSeverity.UNKNOWN
 

@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KEY_STORE_ERRORS, KeyStore, KeyStoreState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
-from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
+from hsmctl.base.evidence import Failed, Grade, Ok, Outcome, value_or
 from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clip_long_words, duration
 from hsmctl.change.rules.outcome import ChangeState, outcome_text
@@ -30,13 +30,14 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 from hsmctl.token.rules.hsm_limits import FULL, HSMS, SESSIONS, is_nearly_full, limits
 
 
-def judge_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
+def judge_health(facts: Facts, samples: Samples) -> Iterator[Problem]:
     """Judge each active HSM by the metric HsmUnhealthy; no value does not mean 0 (user guide, hsm-metrics-cw)."""
+    cluster = facts.cluster
     healthy_at: list[datetime] = []
     for hsm in cluster.active_hsms:
         series = samples.get(hsm.hsm_id)
         if not series:
-            yield _missing_health_problem(cluster, hsm.hsm_id)
+            yield _missing_health_problem(facts, hsm.hsm_id)
         elif series[-1].value > 0:
             yield Problem(
                 topic=StatusTopic.HSM,
@@ -61,9 +62,10 @@ def judge_health(cluster: Cluster, samples: Samples) -> Iterator[Problem]:
         )
 
 
-def _missing_health_problem(cluster: Cluster, hsm_id: str) -> Problem:
+def _missing_health_problem(facts: Facts, hsm_id: str) -> Problem:
     advice = "a new HSM publishes metrics after some minutes; test whether it answers"
-    return Problem(
+    test = Command("sync check" if facts.has_client_hosts else "net probe", cluster=facts.cluster.cluster_id)
+    problem = Problem(
         topic=StatusTopic.HSM,
         severity=StatusSeverity.UNKNOWN,
         cause=Cause.NO_METRIC,
@@ -72,7 +74,18 @@ def _missing_health_problem(cluster: Cluster, hsm_id: str) -> Problem:
         about=hsm_id,
         hsms=(hsm_id,),
         grade=None,
-        remedy=Remedy(suggestion=Fix(command=Command("net probe", cluster=cluster.cluster_id), says=advice)),
+        remedy=Remedy(suggestion=Fix(command=test, says=advice)),
+    )
+    if not facts.is_unhealthy(hsm_id):
+        return problem
+    says = f"{hsm_id} has failed: its metrics have stopped, and a client host misses an HSM"
+    return replace(
+        problem,
+        severity=StatusSeverity.CRITICAL,
+        cause=Cause.UNHEALTHY,
+        brief="unhealthy",
+        says=says,
+        grade=Grade.INFERRED,
     )
 
 

@@ -35,8 +35,9 @@ from hsmctl.state.rules.roster import Roster
 from hsmctl.status.rules.problem import Problem
 from hsmctl.sync.rules.advice.situation import EarlierActions, Situation
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, MUTE, USER_METRIC
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.removing.decision import RemovalCounts
 
 if TYPE_CHECKING:
     from hsmctl.net.rules.finding import NetFinding
@@ -132,6 +133,8 @@ class Facts:
     """Whether the CSR that was fetched for the CA is no longer the cluster's."""
     new_hsms: frozenset[str] = frozenset()
     """The HSMs without metrics that are known to have just joined."""
+    failed_counts: Mapping[str, RemovalCounts] = field(default_factory=dict)
+    """As in `Situation`."""
     sessions: Outcome[Samples] | None = None
     """CloudWatch's HsmSessionCount values by HSM."""
     coverage: Outcome[CoverageReport] | None = None
@@ -217,6 +220,8 @@ class Facts:
             interrupted=[name for name in value_or(self.open_operations, ()) if name not in self.failed_checks],
             unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
             key_counts=series.get(KEY_METRIC, {}),
+            user_counts=series.get(USER_METRIC, {}),
+            failed_counts=self.failed_counts,
             has_client_hosts=self.has_client_hosts,
             price_per_hour=self.price_per_hour,
             password_command=self.password_command,
@@ -230,13 +235,20 @@ class Facts:
         return client in self.client_hosts and len(self.client_hosts) > 1
 
     def is_unhealthy(self, hsm_id: str) -> bool:
-        """Return whether CloudWatch's last value says that the HSM is unhealthy."""
+        """Return whether CloudWatch's last value says that the HSM is unhealthy, or it is still mute."""
         if not isinstance(self.unhealthy, Ok):
             return False
         series = self.unhealthy.value.get(hsm_id)
         if not series:
-            return False
+            return hsm_id in self._once_mute_ids
         return series[-1].value > 0
+
+    @cached_property
+    def _once_mute_ids(self) -> set[str]:
+        """The HSMs that the last check through a client host has found to be mute."""
+        if isinstance(self.coverage, Ok) and self.coverage.value.evidence.connected is not None:
+            return {*self.coverage.value.evidence.mute}
+        return {problem.finding.name for problem in self.open_problems if problem.finding.cause == MUTE}
 
     @property
     def last_drill(self) -> PastDrill | None:

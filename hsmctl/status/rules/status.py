@@ -189,7 +189,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     yield from judge_zones(cluster, facts.size)
     yield from judge_left_over(facts)
     yield from _judge_source(facts.has_void_csr, StatusTopic.STATE, "CSR", lambda _: ())
-    yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(judge_health, cluster))
+    yield from _judge_source(facts.unhealthy, StatusTopic.HSM, "health", partial(judge_health, facts))
     for finding in _judge_source(
         facts.coverage, StatusTopic.KEYS, "keys", partial(judge_coverage, facts, stored_problems)
     ):

@@ -27,6 +27,7 @@ from hsmctl.base.text_format import duration, list_names, pluralize
 from hsmctl.base.text_format import short_label as shortened
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts
 from hsmctl.cluster.rules.host_tests import FAILED_CHECK, is_about_addresses
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.earlier_releases import UNFINISHED_VERDICTS
 from hsmctl.state.rules.lost_keys import is_lost_key
@@ -47,6 +48,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
     LASTING_GAP,
     NO_COUNTS,
+    SURPLUS,
     USER_METRIC,
     ClusterEvidence,
     EvidenceKind,
@@ -58,6 +60,7 @@ from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
 from hsmctl.sync.rules.evidence.problem_findings import current_finding
 from hsmctl.sync.rules.evidence.stored_findings import from_details
+from hsmctl.sync.rules.removing.surplus import loss_findings
 from hsmctl.token.rules.hsm_limits import limits
 
 LAST_CHECK = "sync check"
@@ -320,13 +323,15 @@ def _is_about_check(problem: OpenProblem) -> bool:
     topic = problem.finding.subject.topic
     if topic is Topic.KEYS:
         return bool(problem.found_in.verdict) and problem.finding.key is None
-    return topic in (Topic.CHECK, Topic.TOKENS) and not is_lost_key(problem.finding)
+    is_about_loss = is_lost_key(problem.finding) or problem.finding.cause == SURPLUS
+    return topic in (Topic.CHECK, Topic.TOKENS) and not is_about_loss
 
 
 def _has_own_problem(unseen: SyncFinding, facts: Facts, clients_with_problems: set[str]) -> bool:
-    """Return whether another line of `status` already reports why a check could not see something."""
+    """Return whether another line of `status` reports why a check could not see something, or that is gone."""
     if unseen.kind is EvidenceKind.HSM:
-        return facts.is_unhealthy(unseen.name)
+        is_gone = all(hsm.hsm_id != unseen.name for hsm in existing_hsms(facts.cluster))
+        return is_gone or facts.is_unhealthy(unseen.name)
     if unseen.kind is EvidenceKind.CONNECTION and unseen.name in clients_with_problems:
         return True
     if follows_from_hosts(_convert_finding(unseen), facts, clients_with_problems):
@@ -343,6 +348,8 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
     if the setting `retired_users` says that it is meant to be.
     """
     yield from judge_lost_keys(facts)
+    for loss in loss_findings(facts.open_problems, facts.cluster, facts.situation.roster, value_or(facts.backups, ())):
+        yield _convert_finding(loss, loss.since)
     for problem in host_problems(facts):
         if problem.finding.subject.topic is Topic.CLIENT and not is_about_addresses(problem.finding):
             yield _convert_sentence(problem, facts)
@@ -355,7 +362,7 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         if stored.cause == PARTIAL_PASSWORD:
             yield partial_password_problem(problem, facts.cluster.cluster_id)
             continue
-        if is_lost_key(stored):
+        if is_lost_key(stored) or stored.cause == SURPLUS:
             continue
         if stored.subject.topic is Topic.LOGIN and stored.subject.name in facts.accepted_users:
             continue  # no check needs this login any more, so none could close it

@@ -51,7 +51,8 @@ from hsmctl.cluster.rules.count_gaps import (
 )
 from hsmctl.cluster.rules.hsm_log import HsmLog, why_logs_are_incomplete
 from hsmctl.cluster.rules.log_search import key_and_user_searches
-from hsmctl.cluster.safety_checks import UNHEALTHY
+from hsmctl.cluster.rules.staying import HostView
+from hsmctl.cluster.safety_checks import UNHEALTHY, SafetyChecks
 from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
@@ -67,6 +68,7 @@ from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclose
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.password_problems import PasswordProblems
+from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.listing.owner_passwords import password_command
@@ -103,6 +105,7 @@ from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, logged_sighting
 from hsmctl.sync.rules.listing.key_count import keeps_changing
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing, count_still_connected
+from hsmctl.sync.rules.removing.surplus import departed_surpluses, loss_findings, open_surpluses
 from hsmctl.token.rules.hsm_types import type_named
 from hsmctl.token.rules.key_availability import KeyUnavailable
 
@@ -237,10 +240,17 @@ class EvidenceChecks(Service):
             evidence = replace(evidence, has_uncounted_key=has_uncounted_key)
         if EvidenceLevel.CONTROL in levels and _may_have_unresponsive_hsm(evidence):
             evidence = self._extend_if_in_time(lambda so_far: _with_health(so_far, metrics, began), evidence, deadline)
+            if _may_have_mute_hsm(evidence):
+                evidence = self._extend_if_in_time(partial(self._with_mute_hsms, cluster), evidence, deadline)
         report = judge(replace(with_unavailable_keys(evidence, memory), at=self.clock.now()))
         if report.problems:
             report = judge(self._add_logs_and_ages(report, memory, levels, began, deadline))
         return report
+
+    def _with_mute_hsms(self, cluster: Cluster, evidence: ClusterEvidence) -> ClusterEvidence:
+        life = self.use(SafetyChecks).life_after_check(cluster, HostView(evidence.host, evidence.connected or 0))
+        mute_ids = tuple(sorted(life.mute_ids))
+        return replace(evidence, unhealthy=(*evidence.unhealthy, *mute_ids), mute=mute_ids)
 
     def _copy_wait(
         self, evidence: ClusterEvidence, memory: Memory, metrics: RecentMetrics, deadline: float | None
@@ -428,12 +438,11 @@ class EvidenceChecks(Service):
     ) -> list[SyncFinding]:
         """Return findings for keys and users that had a problem and are gone without a logged deletion.
 
-        Each finding names the backups that may still have the key or user.
+        So is a surplus that has left with its HSM. Each finding names the backups that may still have the key or user.
         """
-        problems = [
-            problem for problem in open_problems(observations, cluster, self.clock.now()) if problem.vanished_in
-        ]
-        if not problems:
+        all_problems = open_problems(observations, cluster, self.clock.now())
+        problems = [problem for problem in all_problems if problem.vanished_in]
+        if not problems and not departed_surpluses(all_problems, cluster):
             return []
         backups: Sequence[Backup] = ()
         until = deadline_for_extras(self.clock, deadline)
@@ -444,7 +453,9 @@ class EvidenceChecks(Service):
         except HsmctlError as error:
             _logger.info("backups were not read: %s", error)
         findings = (current_finding(problem, cluster, backups) for problem in problems)
-        return list({finding.identity: finding for finding in findings if finding}.values())
+        roster = self.connection.rosters.of(cluster).with_notes(observations)
+        losses = loss_findings(all_problems, cluster, roster, backups)
+        return [*{finding.identity: finding for finding in findings if finding}.values(), *losses]
 
     def _add_logs_and_ages(
         self,
@@ -485,11 +496,14 @@ class EvidenceChecks(Service):
     def with_steps(
         self, cluster: Cluster, report: CoverageReport, memory: Memory, deadline: float | None
     ) -> CoverageReport:
-        """Return the report with the operator's next steps added to each finding."""
-        if not report.findings:
+        """Return the report with the operator's next steps added to each finding, and remember a surplus."""
+        if not report.findings and not open_surpluses(unclosed_problems(memory.observations)):
             return report
         observations = (*memory.observations, *filter(None, [report.observation]))
         situation = self.situation(cluster, report.evidence, observations)
+        if report.evidence.series:  # else CloudWatch was not to be read, or has just failed
+            until = deadline_for_extras(self.clock, deadline)
+            situation = replace(situation, failed_counts=self.use(ReportedRisks).examine(situation, report, until))
         needed_findings = drop_needless_count_note(report.findings)
         silent_ids = {hsm_id for finding in needed_findings for hsm_id in uncounted_hsms(finding, report.evidence)}
         new_ids = new_hsms(self.connection, situation, silent_ids, deadline_for_extras(self.clock, deadline))
@@ -505,6 +519,7 @@ class EvidenceChecks(Service):
             own_roster=self.connection.rosters.of(cluster),
             unhealthy=evidence.unhealthy,
             key_counts=evidence.series.get(KEY_METRIC, {}),
+            user_counts=evidence.series.get(USER_METRIC, {}),
             has_stored_password=is_stored(self.connection.context_of(cluster).password),
             has_client_hosts=has_client_host(self.connection.context_of(cluster)),
             price_per_hour=self.context.price_per_hour,
@@ -828,6 +843,12 @@ def _may_have_unresponsive_hsm(evidence: ClusterEvidence) -> bool:
     count_missing = bool(evidence.counts) and not counted_hsms >= {*evidence.active}
     last_times = {samples[-1].at for samples in evidence.series.get(KEY_METRIC, {}).values() if samples}
     return host_failed or hsm_unconnected or count_missing or len(last_times) > 1
+
+
+def _may_have_mute_hsm(evidence: ClusterEvidence) -> bool:
+    """Return whether the client host misses an HSM, and one that is not unhealthy has no recent key count."""
+    uncounted_ids = {*evidence.active} - evidence.counts.get(KEY_METRIC, {}).keys() - {*evidence.unhealthy}
+    return bool(evidence.connected and uncounted_ids) and not evidence.reaches_healthy
 
 
 def _with_logs(evidence: ClusterEvidence, logs: Mapping[str, HsmLog], began: datetime) -> ClusterEvidence:

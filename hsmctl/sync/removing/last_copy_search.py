@@ -32,7 +32,7 @@ from hsmctl.sync.listing.owner_passwords import password_command
 from hsmctl.sync.replicas.each_hsm_check import ReadingsContradict, ReplicaCliChecks
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.evidence.cluster_evidence import USER_METRIC, ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 from hsmctl.sync.rules.removing.decision import RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import RemovalRisks
@@ -165,8 +165,7 @@ class LastCopySearch:
     def _situation(self) -> Situation:
         checks = self._connection.use(EvidenceChecks)
         situation = checks.situation(self._cluster, self._report.evidence, self._observations)
-        user_counts = self._report.evidence.series.get(USER_METRIC, {})
-        return replace(situation, unhealthy=self._failed_ids, user_counts=user_counts)
+        return replace(situation, unhealthy=self._failed_ids)
 
     def _find_unshown(self) -> list[OpenProblem]:
         """Search until every uneven key and user is shown on an HSM that stays, or waiting cannot help.
