@@ -116,11 +116,11 @@ async def test_the_first_step_of_each_fault(fault, tmp_path):
     assert_alike(await labels_and_openings(world.hsmctl(world.context, folder=tmp_path), "c"))
 
 
-def lacks_unlisted_key(scene):
-    name = scene.cluster.create_key(scene.faulty, scene.cluster.key_makers[-1])
-    scene.cloud.timeline.sleep(20 * MINUTE)
-    scene.cluster.lose(name, [scene.faulty])
-    scene.cloud.timeline.sleep(20 * MINUTE)
+def lacks_key_under_hold(scene):
+    """A repair in one plan would release this hold, so its single steps are advised."""
+    scene.run("sync hold set orders --reason audit")
+    scene.cloud.timeline.sleep(60 * MINUTE)
+    lacks_key(scene)
 
 
 def steps_of_repair(scene):
@@ -154,7 +154,7 @@ def stopped_repair(scene):
     [
         pytest.param(lacks_key, UNLISTED, steps_of_repair, id="a password is not stored"),
         pytest.param(lacks_key, SETTINGS["plain"], steps_of_repair, id="missing key"),
-        pytest.param(lacks_unlisted_key, UNLISTED, steps_of_repair, id="only the counts differ"),
+        pytest.param(lacks_key_under_hold, SETTINGS["plain"], steps_of_repair, id="single steps"),
         pytest.param(is_dead, SETTINGS["key store"], steps_of_repair, id="dead"),
         pytest.param(is_degraded, SETTINGS["plain"], stopped_repair, id="stopped"),
     ],
