@@ -221,7 +221,7 @@ class ConfirmWindow(Window[Plan | None]):
             self._text_to_type = self._name_end
         self._can_apply = bool(plan.steps) and all(check.waiver for check in plan.unmet)
         waivers = (check.waiver for check in plan.unmet if self._can_apply)
-        self._reasons = {name: self._field(name, "saved in the journal") for name in waivers}
+        self._reasons = {name: self._field(name, "a reason, for the journal") for name in waivers}
         if self._can_apply:
             for name in offer.step_overrides:
                 self._reasons.setdefault(name, self._field(name, "empty: check again"))

@@ -42,7 +42,7 @@ class ReasonWindow(Window[str | None]):
         self._effects = effects
         self._verb = verb
         self._frame = Frame(title, (f"^j {verb.lower()}", "esc cancel"))
-        self._reason = Input(reason, placeholder="saved in the journal", compact=True)
+        self._reason = Input(reason, placeholder="a reason, for the journal", compact=True)
         self._note = Static()
 
     def compose(self) -> ComposeResult:

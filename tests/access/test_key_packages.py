@@ -77,8 +77,7 @@ def test_the_configuration_is_fixed_although_pip_has_no_index(world, tmp_path, m
     world.clients.hosts["app1"] = ("10.9.9.9",)
     ran = hsmctl(world, "client", "fix", "--all", folder=tmp_path)
     assert ran.code == ExitCode.OK, ran.err
-    for host in ("app1", "app2"):
-        assert f"key operations on {host} are not prepared: cannot download python-pkcs11 0.9.4" in ran.err
+    assert "key operations on app1 (and likewise app2) are not prepared: cannot download python-pkcs11 0.9.4" in ran.err
     assert world.clients.hosts["app1"] == world.clients.hosts["app2"]
 
 

@@ -189,7 +189,7 @@ async def test_an_interrupted_cluster_is_found_again_and_another_one_can_begin(t
     async with staged(connection, (120, 40)) as stage:
         await stage.enter("arm")
         await stage.pilot.press("plus")
-        await stage.sees("New cluster: orders", "Left at step 2", "✓  1 Prepare", "press + again")
+        await stage.sees("New cluster: orders", "At step 2; f resumes it", "✓  1 Prepare", "press + again")
         await stage.pilot.press("enter")
         await stage.sees("ring up orders", "done")
         await stage.pilot.press("escape")

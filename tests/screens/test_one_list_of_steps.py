@@ -159,7 +159,7 @@ async def test_a_repair_that_is_stopped_in_its_wait_is_started_again(monkeypatch
                     await stage.sees("stay blocked by the hold", "bought nothing", "start the change again")
                     await stage.pilot.press("ctrl+j")
                 held.go_on()
-            await stage.sees("Stopped: ", "f resumes it")
+            await stage.sees("Stopped: ", "start the change again")
             await stage.settle()
             assert connection.holds.all()
             await stage.enter("arm")
