@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hsmctl.base.command import Command, commands_in, join_text, parts_of
+from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_of
 from hsmctl.base.errors import HsmctlError, NoAwsCredentials, NoAwsLocation
 from hsmctl.base.settings import CHOOSE_CONTEXT
 
@@ -38,5 +38,5 @@ def _other_advice(hint: str) -> str:
         return ""
     if not hint.startswith(CHOOSE_CONTEXT):
         return hint
-    opening, *rest = parts_of(hint)
-    return join_text("", (opening.removeprefix(CHOOSE_CONTEXT).removeprefix("; or "), *rest))
+    _, *alternatives = parts_of(hint)
+    return join_text("", (part if isinstance(part, Advice) else part.removeprefix("; or ") for part in alternatives))

@@ -527,9 +527,3 @@ _COLUMNS: tuple[TableColumn[HsmUser], ...] = (
     TableColumn(heading=("COVERAGE",), text=lambda user: user.coverage, width=12),
     TableColumn(heading=("STATUS",), text=_defects_text, role=TextRole.BAD, width=16, fills=True),
 )
-
-
-def _quorum_value_text(value: int | None) -> int | str:
-    if value is None:
-        return "differs"
-    return value or "off"

@@ -62,6 +62,11 @@ def test_a_command_that_lacks_a_configuration_says_so(line, tmp_path) -> None:
     assert "--context NAME" not in ran.err
 
 
+def test_other_advice_follows_the_first_steps(tmp_path) -> None:
+    ran = hsmctl(World(), "key", "list", context=Context(), folder=tmp_path)
+    assert ran.err.splitlines()[-1].startswith("      or use a SoftHSM token of your own: hsmctl config set")
+
+
 @pytest.mark.parametrize("kind", [NoAwsCredentials, NoAwsLocation])
 @pytest.mark.parametrize("line", ["status", "sync check", "user list", "net explain"])
 def test_so_does_one_that_finds_no_aws_account(line, kind, tmp_path) -> None:

@@ -26,7 +26,7 @@ async def test_users_are_shown_the_wrong_ones_first_with_what_is_wrong() -> None
         await stage.sees_line("1 user with problems", "Reported by", "for 3 of 3 ACTIVE HSMs")
         rows = [line for line in stage.text.splitlines() if "crypto_user" in line or " admin " in line]
         assert "not on every HSM" in rows[0]
-        await stage.sees("Quorum", "Approvals needed")
+        await stage.sees("Quorum", "Approvals needed", "none: one admin can")
         await stage.enter("arm")
         await stage.pilot.press("f")
         await stage.sees("Repair user crypto_user")

@@ -22,7 +22,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.operation import Operation, operations
-from hsmctl.change.rules.outcome import ChangeState
+from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.change.rules.plan import Effect
 from hsmctl.cluster.rules.audit_log import (
     ALARMING,
@@ -65,6 +65,10 @@ _SERVICE_EVENTS = {
     "RollbackEnd": "HSM type rollback finished",
 }
 """Events that CloudHSM writes about its own work (user guide, get-api-logs)."""
+
+
+_CLOSING_RECORDS = {"operation-finished": ChangeState.DONE, "operation-refused": ChangeState.FAILED}
+"""The records whose outcome has another word on the screens."""
 
 
 class EventSource(StrEnum):
@@ -406,7 +410,10 @@ def journal_events(records: Iterable[Mapping[str, Any]], cluster_id: str) -> Ite
         operation = cluster_operations.get(str(record.get("operation", "")))
         if operation is not None:
             if says := _operation_text(record, operation):
-                yield _convert_record(record, says, cluster_id, operation.caller)
+                event = _convert_record(record, says, cluster_id, operation.caller)
+                if state := _CLOSING_RECORDS.get(record["kind"]):
+                    event = replace(event, title=outcome_text(state, operation.plan.title))
+                yield event
         elif record.get("cluster") == cluster_id:
             yield _convert_record(record, _cluster_text(record), cluster_id, "")
 

@@ -116,7 +116,7 @@ def _missing_fields(context: Context) -> Iterator[Field]:
             "password", "Password in", help_text, f"secretsmanager:hsm/{{cluster}}/{context.user or 'app'}"
         )
     choices = ("in the configuration", _SESSION_ONLY)
-    help_text = "An interrupted cluster can be resumed only with the same settings."
+    help_text = "A stopped change can be resumed only with the same settings."
     yield Field(
         name="save",
         option="",
