@@ -30,7 +30,7 @@ from hsmctl.cluster.key_availability import availability_results, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
-from hsmctl.cluster.rules.host_tests import retired_host
+from hsmctl.cluster.rules.host_tests import WHOLE_HOST, retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.cluster.successors import HsmHandover, Successors
@@ -215,14 +215,19 @@ class ClientChecks(Service):
     ) -> None:
         """Store the results of a host's tests for `status`.
 
-        A host that the settings do not give to this cluster has no problems here. Nor has one that serves another
-        cluster, unless it is listed for this one.
+        A host that the settings do not give to this cluster has no problems here. Nor has a host or component that
+        serves another cluster, unless the host is listed for this one.
         """
         host = state.host
-        results = client_results(cluster, state, findings, accepted).joined(availability_results(cluster, state))
-        serves_another = any(finding.what == ClientAspect.OTHER_CLUSTER for finding in findings)
-        is_host_of_cluster = bool(self.connection.host_names(cluster, (host,)))
-        if not is_host_of_cluster or (serves_another and not self.use(ExpectedClients).is_listed_for(cluster, host)):
+        serving_others = {finding.component for finding in findings if finding.what == ClientAspect.OTHER_CLUSTER}
+        if serving_others and self.use(ExpectedClients).is_listed_for(cluster, host):
+            serving_others = set()
+        components = tuple(component for component in state.components if component.name not in serving_others)
+        own_state = replace(state, components=components)
+        own_findings = [finding for finding in findings if finding.component not in serving_others]
+        results = client_results(cluster, own_state, own_findings, accepted)
+        results = results.joined(availability_results(cluster, own_state))
+        if WHOLE_HOST in serving_others or not self.connection.host_names(cluster, (host,)):
             results = retired_host(host)
         unhealthy_ids = {hsm_id for finding in findings for hsm_id in finding.unhealthy_hsms}
         self.use(HostProblems).store_check(cluster, results, unhealthy_ids)
@@ -429,6 +434,7 @@ class ClientChecks(Service):
                 self.use(NetProbes).remember_connection(cluster, host, configured_addresses(cli))
             return finding(level=FindingLevel.OK, says=says)
         level = FindingLevel.WARN if connected else FindingLevel.BAD
+        finding = partial(finding, connected=connected)
         if any(other.component == "cli" and other.what == ClientAspect.ADDRESSES and other.fix for other in findings):
             return finding(level=level, says=says, fix="fix the addresses of cli first")
         unhealthy_ids = self._unhealthy_ids(cluster, deadline)

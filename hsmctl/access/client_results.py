@@ -16,7 +16,7 @@ from hsmctl.cluster.rules.host_tests import (
     connection_test,
     every_hsm_test,
     host_test_of,
-    with_tried_hsms,
+    with_attempt,
 )
 from hsmctl.host.rules.client_check import (
     ClientAspect,
@@ -70,7 +70,7 @@ def client_results(
         if isinstance(outcome, HostTest):
             passed.add(outcome)
         else:
-            failed.append(with_tried_hsms(outcome, [hsm.hsm_id for hsm in cluster.active_hsms]))
+            failed.append(outcome)
     is_cut_short = any(finding.is_of_observer or finding.is_of_cluster for finding in findings)
     replaced_topics = [] if is_cut_short else [Topic.CLIENT]
     if not any(finding.is_of_observer or finding.is_pending for finding in findings):
@@ -136,6 +136,7 @@ def _connection_outcomes(cluster: Cluster, findings: Sequence[ClientFinding]) ->
     if connection is None or connection.is_pending or connection.is_of_cluster:
         return
     host = connection.host
+    active_ids = [hsm.hsm_id for hsm in cluster.active_hsms]
     are_all_active = all(hsm.state is HsmState.ACTIVE or hsm.creation_failed for hsm in cluster.hsms)
     if connection.level is FindingLevel.OK:
         yield connection_test(host)
@@ -143,15 +144,15 @@ def _connection_outcomes(cluster: Cluster, findings: Sequence[ClientFinding]) ->
             yield every_hsm_test(host)
     elif connection.level is FindingLevel.WARN:
         has_other_addresses = any(finding.what is ClientAspect.ADDRESSES and finding.fix for finding in of_cli)
-        if connection.unhealthy_hsms:
+        if connection.unhealthy_hsms or has_other_addresses:
             yield connection_test(host)
-        elif are_all_active and not has_other_addresses:
+        elif are_all_active:
             yield connection_test(host)
-            yield every_hsm_test(host).failure(_sentence(connection))
+            yield with_attempt(every_hsm_test(host).failure(_sentence(connection)), active_ids, connection.connected)
     elif connection.is_of_observer:
-        yield connection_test(host).own_failure(_sentence(connection))
+        yield with_attempt(connection_test(host).own_failure(_sentence(connection)), active_ids, 0)
     elif not any(map(_explains_connection, of_cli)):
-        yield connection_test(host).failure(_sentence(connection))
+        yield with_attempt(connection_test(host).failure(_sentence(connection)), active_ids, 0)
 
 
 def _explains_connection(finding: ClientFinding) -> bool:

@@ -396,16 +396,21 @@ class ClientUpdates(Service):
             left_behind: The sentence for each host without a valid address, by its name.
         """
         names = dict.fromkeys((*hosts.entries, *left_behind))
-        results = [_address_results(host, hosts, hsms, left_behind.get(host, "")) for host in names]
+        others = (other for other in self.account.clusters() if other.cluster_id != cluster.cluster_id)
+        foreign = {address for other in others for address in _addresses(other.hsms)}
+        results = [_address_results(host, hosts, hsms, foreign, left_behind.get(host, "")) for host in names]
         self.use(HostProblems).store(cluster.cluster_id, results)
         if not _outdated_hosts(hosts, hsms) and not left_behind:
             self.use(Rechecks).check(cluster.cluster_id, (Topic.CLIENT, Topic.ADDRESSES))
 
 
-def _address_results(host: str, hosts: _ClassifiedHosts, hsms: Sequence[Hsm], says: str) -> HostResults:
+def _address_results(
+    host: str, hosts: _ClassifiedHosts, hsms: Sequence[Hsm], foreign: set[str], says: str
+) -> HostResults:
     """Return whether each component of a host has a valid address.
 
     Args:
+        foreign: The addresses of other clusters, of which a component must have none.
         says: The sentence if the host was left without one; if no component is known to be, it is the whole host's.
     """
     failed = []
@@ -415,7 +420,7 @@ def _address_results(host: str, hosts: _ClassifiedHosts, hsms: Sequence[Hsm], sa
         test = HostTest(host, component, ClientAspect.ADDRESSES)
         if _addresses(hsms).isdisjoint(own_entry.entry.addresses):
             failed.append(test.failure(says, STRANDED))
-        else:
+        elif foreign.isdisjoint(own_entry.entry.addresses):
             passed.append(test)
         if component == CLI and _has_exact_addresses(own_entry, hsms):
             passed.append(HostTest(host, CLI, FurtherAspect.CURRENT_ADDRESSES))

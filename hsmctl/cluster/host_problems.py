@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.cluster.hsm_failures import HsmFailures
-from hsmctl.cluster.rules.host_tests import HostResults, connection_test, tried_hsms
+from hsmctl.cluster.rules.host_tests import HostResults, attempt_of
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
@@ -74,9 +74,8 @@ class HostProblems(Service):
         self, cluster: Cluster, problem: OpenProblem, memory: Memory, working_ids: set[str], deadline: float | None
     ) -> bool:
         """Return whether a connection has failed because its HSMs had. Only then does this ask CloudWatch."""
-        finding = problem.finding
-        tried_ids = tried_hsms(finding)
-        if tried_ids <= working_ids:
+        tried_ids, missed = attempt_of(problem.finding)
+        if not 0 < missed <= len(tried_ids - working_ids):
             return False
         found_at = problem.found_in.at
         try:
@@ -84,6 +83,4 @@ class HostProblems(Service):
         except HsmctlError as error:
             _logger.info("the earlier health of the HSMs was not read: %s", error)
             return False
-        have_failed = [record.had_failed_before(found_at) for record in records.values()]
-        reached_none = finding.problem_id == connection_test(finding.name).problem_id
-        return all(have_failed) if reached_none else any(have_failed)
+        return sum(record.had_failed_before(found_at) for record in records.values()) >= missed

@@ -277,7 +277,7 @@ class StatusChecks(Service):
                 finding, problem.found_in, self.context.name
             ):
                 source = self.connection.logins.find(facts.cluster.cluster_id, finding.subject.name).source
-                if finding.whose is Whose.CLUSTER and is_stored(source) and not is_of_place(finding, source):
+                if finding.whose is Whose.CLUSTER and not is_of_place(finding, source):
                     users.add(finding.subject.name)
         return frozenset(users)
 

@@ -33,9 +33,7 @@ def test_a_failure_before_a_test(health, has_failed):
 @pytest.mark.parametrize(
     ("health", "has_failed"),
     [
-        pytest.param(record(0, "0001", listed_until=3), True, id="unhealthy while it was listed"),
-        pytest.param(record(0, "0001111111"), True, id="unhealthy for longer than a deletion"),
-        pytest.param(record(0, "00011"), False, id="unhealthy during its deletion"),
+        pytest.param(record(0, "0001"), True, id="unhealthy"),
         pytest.param(record(-3, "1000"), False, id="unhealthy earlier"),
         pytest.param(record(0, "00", was_degraded=True), True, id="degraded"),
         pytest.param(record(0, "00", listed_until=20), True, id="mute"),

@@ -14,7 +14,7 @@ from support.model.true_cluster import OWNERS
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
-from hsmctl.state.rules.memory_file import memory_key
+from hsmctl.state.rules.memory_file import memory_key, unpack_memory
 
 pytestmark = pytest.mark.extended
 
@@ -86,16 +86,20 @@ def degrade(finder, hsm_id):
     finder.team.cloud.set_state(finder.team.orders.cluster_id, hsm_id, HsmState.DEGRADED)
 
 
-@pytest.mark.parametrize("fail", [die, go_mute, degrade])
-def test_a_new_key_that_goes_with_a_failed_hsm_may_be_lost(team, finder, fail):
+@pytest.mark.parametrize(("fail", "is_watched"), [(die, False), (go_mute, False), (go_mute, True), (degrade, True)])
+def test_a_new_key_that_goes_with_a_failed_hsm_may_be_lost(team, finder, fail, is_watched):
     label = see_new_key(finder)
     holder, survivor, _ = team.orders.reached
     fail(finder, holder)
     finder.clock.sleep(20 * MINUTE)
-    alarms(finder)
+    if is_watched:
+        alarms(finder)
     replace_hsm(finder, holder, survivor)
-    assert run(finder, SYNC_CHECK).code == ExitCode.PARTIAL
+    assert run(finder, SYNC_CHECK).code in (ExitCode.PARTIAL, ExitCode.NO)  # the counts may show the loss too
     assert f"{label} is no longer on any HSM and may be lost" in alarms(finder)
+    shared = unpack_memory(team.bucket.objects[memory_key(team.orders.cluster_id)][0])
+    # A colleague's release 0.8.0 would close the problem of a new key.
+    assert not any(finding.is_new for observation in shared.observations for finding in observation.findings)
 
 
 def test_a_new_key_whose_deletion_is_logged_is_not_lost_with_a_failed_hsm(team, finder):
@@ -212,9 +216,10 @@ def test_a_refused_password_ends_when_its_finder_reads_another_place(finder, col
     assert "refused" not in alarms(colleague)
 
 
-def test_a_colleague_with_another_password_is_told_how_the_refusal_ends(finder, colleague):
+@pytest.mark.parametrize("use_password", [Member.keep_password, Member.type_password])
+def test_a_colleague_with_another_password_is_told_how_the_refusal_ends(finder, colleague, use_password):
     find(finder, "shared password")
-    colleague.keep_password(ADMIN_PASSWORD)
+    use_password(colleague, ADMIN_PASSWORD)
     assert f"sync dismiss {OWNERS[0]} --reason REASON" in colleague.run("status orders").out
     assert "sync dismiss" not in finder.run("status orders").out
 
@@ -244,6 +249,51 @@ def test_a_test_that_has_met_a_dead_hsm_leaves_no_problem_for_its_successor(team
     assert alarms(finder)
     run(finder, SYNC_CHECK)
     assert not alarms(finder)
+
+
+def test_a_dead_hsm_does_not_explain_that_a_host_misses_two(team, finder):
+    team.hosts[SECOND_HOST].faults.add("one route")
+    dead = team.orders.reached[0]
+    die(finder, dead)
+    finder.clock.sleep(10 * MINUTE)
+    run(finder, CLIENT_CHECK)
+    replace_hsm(finder, dead)
+    run(finder, SYNC_CHECK)
+    assert "connected to 1 of 3" in alarms(finder)
+
+
+def test_a_component_of_another_cluster_does_not_end_the_problems_of_the_others(team, finder):
+    find(finder, "no route")
+    team.hosts[SECOND_HOST].faults.add("other cluster")
+    finder.run(CLIENT_CHECK, without_sections(finder))
+    assert "cannot connect" in alarms(finder)
+    assert "is not configured" not in alarms(finder)
+
+
+def test_an_old_problem_hides_no_failed_connection(team, finder):
+    find(finder, "wrong CA")()
+    finder.clock.sleep(2 * DAY)
+    team.hosts[SECOND_HOST].faults.add("no route")
+    run(finder, CHECKS["keys through it"])
+    run(finder, SYNC_CHECK)
+    assert "cannot reach any HSM" in alarms(finder)
+
+
+def test_a_connection_with_outdated_addresses_ends_that_there_was_none(team, finder):
+    find(finder, "no route")
+    host = team.hosts[SECOND_HOST]
+    host.faults = {"one route"}
+    host.addresses = host.addresses[:2]
+    run(finder, CLIENT_CHECK)
+    assert "cannot connect" not in alarms(finder)
+
+
+def test_a_new_hsm_does_not_end_that_a_library_has_addresses_of_another_cluster(team, finder):
+    host = team.hosts[SECOND_HOST]
+    host.library_addresses = (*host.addresses, *team.addresses(team.billing, team.billing.hsms))
+    run(finder, CLIENT_CHECK)
+    assert run(finder, "hsm add orders").code == ExitCode.OK
+    assert "has addresses of" in alarms(finder)
 
 
 def failed_runner(team, fault, name="job"):

@@ -126,17 +126,25 @@ def is_shown_by(stored: StoredFinding, finding: ClientFinding) -> bool:
     return stored.problem_id == test.problem_id
 
 
-def with_tried_hsms(finding: StoredFinding, hsm_ids: Sequence[str]) -> StoredFinding:
-    """Return a failed connection with the HSMs that it has tried; any other finding stays as it is."""
-    return replace(finding, details={"tried": list(hsm_ids)}) if finding.is_about_connection else finding
+def with_attempt(finding: StoredFinding, hsm_ids: Sequence[str], connected: int) -> StoredFinding:
+    """Return a failed connection with the HSMs that it has tried, and the number that it has missed."""
+    return replace(finding, details={"tried": list(hsm_ids), "missed": len(hsm_ids) - connected})
 
 
-def tried_hsms(finding: StoredFinding) -> frozenset[str]:
-    """Return the HSMs that a failed connection or probe has tried; none for any other finding."""
+def attempt_of(finding: StoredFinding) -> tuple[frozenset[str], int]:
+    """Return the HSMs that a failed connection or probe has tried, and how many it has missed; else none."""
     match finding.details:
-        case {"tried": list(hsm_ids)}:
-            return frozenset(map(str, hsm_ids))
-    return frozenset(finding.hsms if finding.subject.topic is Topic.PROBE else ())
+        case {"tried": list(hsm_ids), "missed": int(missed)}:
+            return frozenset(map(str, hsm_ids)), missed
+    probed_ids = finding.hsms if finding.subject.topic is Topic.PROBE else ()
+    return frozenset(probed_ids), len(probed_ids)
+
+
+def keeps_from_connecting(finding: StoredFinding) -> bool:
+    """Return whether a host's problem explains that its cloudhsm-cli does not connect, as far as its form tells."""
+    if not finding.needs_sighting:
+        return not is_old_failed_start(finding)
+    return is_of_component(finding, CLI) and not finding.problem_id.endswith(ClientAspect.FILE_MODE)
 
 
 def is_about_addresses(finding: StoredFinding) -> bool:

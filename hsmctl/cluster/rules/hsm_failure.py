@@ -10,7 +10,6 @@ from hsmctl.aws.metrics import Sample
 
 _PERIOD = timedelta(minutes=1)
 """A value is stamped with the beginning of its minute."""
-_LONGEST_DELETION = timedelta(minutes=5)
 _LONGEST_SILENCE = timedelta(minutes=15)
 
 
@@ -20,7 +19,7 @@ class HealthRecord:
 
     samples: Sequence[Sample]
     listed_until: datetime
-    """Until when the HSM is known to have been listed, within the period of the samples."""
+    """Until when the HSM is known to have held its place, within the period of the samples."""
     was_degraded: bool = False
 
     def had_failed_before(self, at: datetime) -> bool:
@@ -31,14 +30,9 @@ class HealthRecord:
         return earlier[-1].value > 0 or (self._has_gone_mute and self.samples[-1].at + 2 * _PERIOD <= at)
 
     def has_failed_since(self, at: datetime) -> bool:
-        """Return whether it has been out of order at any time from then on.
-
-        AWS may report a healthy HSM as unhealthy while it deletes it, so the last few values alone show nothing.
-        """
-        times = [sample.at for sample in self.samples if sample.value > 0 and sample.at + _PERIOD > at]
-        if times and (times[0] <= self.listed_until + _PERIOD or self.samples[-1].at - times[0] > _LONGEST_DELETION):
-            return True
-        return self.was_degraded or self._has_gone_mute
+        """Return whether it has been out of order at any time from then on."""
+        is_unhealthy = any(sample.value > 0 for sample in self.samples if sample.at + _PERIOD > at)
+        return is_unhealthy or self.was_degraded or self._has_gone_mute
 
     @property
     def _has_gone_mute(self) -> bool:

@@ -269,6 +269,8 @@ class ClientFinding(Finding):
     """The component's release, if it is known."""
     unhealthy_hsms: tuple[str, ...] = ()
     """The HSMs whose failure explains why the host is not connected to all."""
+    connected: int = 0
+    """To how many HSMs a host is connected, if not to all."""
     is_pending: bool = False
     """Whether it was not judged, because a running operation explains it. Its level is OK."""
     is_untested: bool = False

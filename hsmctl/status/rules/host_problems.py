@@ -7,7 +7,13 @@ from collections.abc import Iterator
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import NO_FIX, Fix
-from hsmctl.cluster.rules.host_tests import CLI, FAILED_CHECK, every_hsm_test, is_of_component, is_shown_by, needs_hsms
+from hsmctl.cluster.rules.host_tests import (
+    FAILED_CHECK,
+    every_hsm_test,
+    is_shown_by,
+    keeps_from_connecting,
+    needs_hsms,
+)
 from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, UNTESTED, Topic, cut_off_id
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.state.rules.ownership import OTHER_MACHINES, is_of_retired_host
@@ -60,17 +66,14 @@ def _is_in_this_check(problem: OpenProblem, facts: Facts) -> bool:
 
 
 def _is_symptom(problem: OpenProblem, problems: list[OpenProblem]) -> bool:
-    """Return whether a host does not connect, and another fault of its cloudhsm-cli says more."""
+    """Return whether a host does not connect, and a recent fault of its cloudhsm-cli says why."""
     stored = problem.finding
     if not stored.is_about_connection:
         return False
     own_ids = (stored.problem_id, every_hsm_test(stored.name).problem_id)
-    others = (other.finding for other in problems if other.finding.problem_id not in own_ids)
-    return any(
-        other.subject == stored.subject and (is_of_component(other, CLI) or not other.needs_sighting)
-        for other in others
-        if other.whose is stored.whose or not other.needs_sighting
-    )
+    recent = (other.finding for other in problems if other.standing is ProblemStanding.CURRENT)
+    others = (other for other in recent if other.subject == stored.subject and other.problem_id not in own_ids)
+    return any(keeps_from_connecting(other) for other in others if not other.whose.may_be_observers)
 
 
 def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:

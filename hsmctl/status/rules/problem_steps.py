@@ -78,8 +78,8 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
         return problem
     first_step, *_, check = finding.steps
     if finding.listed_by in facts.other_passwords:
-        says = f"This context reads another password of {finding.listed_by}. Correct the refused one where it is used"
-        says += ", and check again from there. If nothing uses it any more, dismiss the problem."
+        says = "This context does not read the refused password. Correct it, and check from a machine that does."
+        says += " If that is not possible, or nothing uses it any more, dismiss the problem."
         dismiss = NextStep(StepAction.REPAIR, "", says, dismissal(facts, finding.listed_by))
         return replace(problem, sync_finding=replace(finding, steps=(dismiss,)))
     if first_step.command == reset_command(finding.listed_by):  # the password may be right

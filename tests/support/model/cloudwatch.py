@@ -126,7 +126,7 @@ class CloudWatch:
         habit = crc32(hsm_id.encode()) * self._is_late
         now = self._clock.monotonic()
         first_minute = int(max(start, hsm.measured_from) // MINUTE) + 1
-        last_minute = int(min(end, hsm.left_at + 2 * MINUTE, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
+        last_minute = int(min(end, hsm.left_at - MINUTE, now - MINUTE - habit % (3 * MINUTE)) // MINUTE)
         samples = []
         for minute in range(first_minute, last_minute + 1):
             changes = bisect_right(hsm.counts, minute * MINUTE + habit % 59, key=itemgetter(0))

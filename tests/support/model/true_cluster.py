@@ -48,7 +48,7 @@ class TrueHsm:
     measured_from: float = LONG_AGO
     """When CloudWatch begins to get its values."""
     left_at: float = float("inf")
-    """When its deletion began. It is reported as unhealthy for two more minutes."""
+    """When its deletion began, which ends its metrics."""
     is_cut_off: bool = False
     """Whether the client host cannot reach it."""
 

@@ -15,7 +15,7 @@ from hsmctl.cluster.rules.host_tests import (
     connection_test,
     every_hsm_test,
     proved_by_connection,
-    with_tried_hsms,
+    with_attempt,
 )
 from hsmctl.host.rules.client_check import ClientAspect, expected_addresses
 from hsmctl.state.rules.observation import StoredFinding, Topic
@@ -76,7 +76,9 @@ def failed_hosts(
         problem.finding.problem_id: problem.finding.cause for problem in earlier if problem.finding.needs_sighting
     }
     for test, says in sentences.items():
-        yield with_tried_hsms(test.failure(says, causes.get(test.problem_id, FAILED_CHECK)), evidence.active)
+        failure = test.failure(says, causes.get(test.problem_id, FAILED_CHECK))
+        connected = evidence.connected if test.aspect is FurtherAspect.EVERY_HSM else 0
+        yield with_attempt(failure, evidence.active, connected or 0) if failure.is_about_connection else failure
 
 
 def _has_only_working_hsms(evidence: ClusterEvidence) -> bool:
