@@ -49,6 +49,9 @@ class Fleet(World):
 def fleet(tmp_path: Path) -> Fleet:
     world = Fleet()
     world.folder = tmp_path
+    world.consoles.cluster.further_hsms = lambda: [
+        hsm.hsm_id for hsm in world.plane.held[CLUSTER].active_hsms[len(HSMS) :]
+    ]
     return world
 
 

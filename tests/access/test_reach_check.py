@@ -111,6 +111,7 @@ def test_a_failed_connection_test_counts_for_the_successor_of_its_hsm(world, tmp
         return hsmctl(world, *words, context=world.context, folder=tmp_path)
 
     world.source = ""
+    world.consoles.cluster.connected = {REACHED}
     probe = PastProbe(
         client="app1", hsm_id=BLOCKED, address="10.0.3.10", at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
     )

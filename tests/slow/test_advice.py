@@ -27,7 +27,7 @@ HANDED_ON = {
 """All others must end in a healthy lab."""
 # fmt: on
 BESIDE = {
-    "create-late": "node-down",
+    **dict.fromkeys((kind for kind in KINDS if kind.startswith("create-")), "node-down"),
     "hsm-stuck": "node-down",
     "hsm-failed": "node-down",
     "clone-source": "key-missing",

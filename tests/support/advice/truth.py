@@ -18,7 +18,7 @@ from hsmctl.lab.hsm.policy import Policies
 from hsmctl.lab.hsm.record import NodeRecord
 from hsmctl.lab.hsm.user import HsmUsers, LoginResult
 
-_OF_THE_HSM_ITSELF = ("node-down", "node-killed", "node-frozen", "hsm-degraded", "certificate-")
+_OF_THE_HSM_ITSELF = ("node-down", "node-killed", "node-mute", "node-frozen", "hsm-degraded", "certificate-")
 _LIST_GROUPS = "aws ec2 describe-security-groups --query 'SecurityGroups[].GroupId' --profile prod"
 _WAIVERS = re.compile(r"--allow-(?!degraded|unequal)|--switch-client|0\.0\.0\.0/0|::/0|--protocol (-1|all)")
 

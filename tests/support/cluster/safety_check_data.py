@@ -66,7 +66,8 @@ class FakeMetrics:
         error = estate.keys_error if metric == KEY_COUNT_METRIC else estate.sick_error
         if error:
             raise error
-        return {name: self._values(name, metric) for name in hsm_ids}
+        silent_ids = {name for name, delay in estate.delays.items() if delay > span}
+        return {name: [] if name in silent_ids else self._values(name, metric) for name in hsm_ids}
 
     def days_of_change(self, cluster_id, hsm_ids, metric, since):
         """It has no history."""
@@ -74,6 +75,9 @@ class FakeMetrics:
 
     def samples_of_day(self, cluster_id, hsm_ids, metric, day):
         return dict.fromkeys(hsm_ids, ())
+
+    def has_merged_changes(self, cluster_id, hsm_ids, metric, at):
+        return False
 
     def _values(self, name: str, metric: str) -> list[Sample]:
         if name in self.estate.without_metrics:
