@@ -30,7 +30,7 @@ TABLE = """
 healthy              0 0 0 0 0
 node-down            1 1 6 6 0  app1, hsm-bbbbbbbbbbb
 node-killed          1 1 6 6 0  app1, hsm-bbbbbbbbbbb
-node-mute            6 1 6 6 0  app1, hsm-bbbbbbbbbbb
+node-mute            6 1 6 6 0  HsmKeysTokenOccupied, HsmUsersAvailable, app1, hsm-bbbbbbbbbbb
 node-frozen          1 1 3 3 1  app1, host, hsm-bbbbbbbbbbb
 node-slow            0 0 0 0 0
 hsm-replaced         0 0 0 0 0

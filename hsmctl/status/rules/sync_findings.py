@@ -56,6 +56,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncFinding,
     SyncSeverity,
 )
+from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, is_newer_than_gap
 from hsmctl.sync.rules.evidence.problem_findings import current_finding
@@ -99,6 +100,9 @@ def judge_coverage(facts: Facts, stored: Sequence[Problem], report: CoverageRepo
             continue  # its state or its health says so already
         if finding.hsms and present_ids.isdisjoint(finding.hsms):
             continue  # they were removed after the evidence was read
+        uncounted_ids = uncounted_hsms(finding, evidence)
+        if uncounted_ids and all(map(facts.is_unhealthy, uncounted_ids)):
+            continue  # an earlier check has found them mute
         if not _counts_are_explained(finding, report, stored):
             yield _convert_finding(finding)
     yield from _equal_count_findings(facts, report)
