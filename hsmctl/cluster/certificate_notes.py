@@ -251,7 +251,7 @@ def _stored_certificates(
 
             certificate = summarize_der_certificate(token.objects.values(key).get("value", b""), "")
         if certificate:
-            if certificate.has_key is None and not key.identity.key_id:
+            if certificate.has_key is None and (certificate.is_authority or not key.identity.key_id):
                 certificate = replace(certificate, has_key=KeySearch.for_token(token).has_key_for(key))
             name = str(key.identity)
             certificates.append(replace(certificate, name=name, part=user, key_id=key.identity.key_id.hex()))

@@ -178,9 +178,12 @@ class KeySearch:
             self.try_certificates()
 
     def has_key_for(self, certificate: Key) -> bool:
-        """Return whether a search by value finds a half of the pair that a certificate certifies."""
+        """Return whether a search by value or by id finds the key of a certificate."""
         values = certified_values(certificate.der).items()
-        return any(self._find({name: value}) for name, value in values if name != "public_exponent")
+        templates: list[Template] = [{name: value} for name, value in values if name != "public_exponent"]
+        if key_id := certificate.identity.key_id:
+            templates.append({"class": CLASS_NUMBERS[ObjectClass.PRIVATE], "id": key_id})
+        return any(map(self._find, templates))
 
     def try_certificates(self) -> None:
         """Add all certificates. Work with keys goes on without them, and says once that they were not read."""

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from support.key.key_sites import TOOLS, token_site
 from support.key.outside_ca import OutsideCa, as_pem
 
+from hsmctl.app import forms
 from hsmctl.base.errors import DeviceError, ExitCode
 
 ROOT = OutsideCa("Root")
@@ -355,3 +356,10 @@ def test_work_with_keys_goes_on_if_the_search_for_certificates_fails(web, monkey
 
     monkeypatch.setattr(objects, "find", failing)
     assert words in web.key(line, (code,)).err
+
+
+def test_the_form_of_the_terminal_ui_renews_and_shows_the_way_back(web):
+    filled = {"file": ("new.pem",), "key": ("web",), "replace": ("true",), "on": ("alpha",)}
+    answer = forms.fill(web.world.hsmctl(), forms.form(["key", "cert", "import"]), filled)
+    assert "to go back" in " ".join(answer.summary.notes if answer.summary else answer.lines)
+    assert stored(web) == only("web", "new.pem")

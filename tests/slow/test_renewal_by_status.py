@@ -23,7 +23,7 @@ ISSUED = datetime.now(UTC) - timedelta(days=400)
 ROOT = OutsideCa("Root", now=ISSUED)
 FIRST = OutsideCa("First", ROOT, now=ISSUED)
 SECOND = OutsideCa("Second", ROOT, now=ISSUED)
-RENEWALS = ((FIRST, 406, 1), (SECOND, 407, 2), (SECOND, 800, 1))
+RENEWALS = ((FIRST, 406, 1), (SECOND, 407, 3), (SECOND, 800, 1))
 """The CA, the lifetime in days, and how many certificates it delivers. Only the last does not expire next week."""
 
 
@@ -51,7 +51,7 @@ def test_jarsigner_keeps_its_alias_and_its_chain(tmp_path, monkeypatch):
     java(world, "keytool -genkeypair -alias jars -dname CN=Releases -keyalg RSA -keysize 2048")
     world.as_cloudhsm()
     public_pem = world.do("key export jars").out
-    Path("first.pem").write_bytes(as_pem(FIRST.issue("Releases", public_pem, 405)[:2]))
+    Path("first.pem").write_bytes(as_pem(FIRST.issue("Releases", public_pem, 405)))
     world.do("key cert import first.pem --key jars --replace --chain")
     for ca, days, length in RENEWALS:
         chain = ca.issue("Releases", public_pem, days)

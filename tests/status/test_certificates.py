@@ -178,10 +178,19 @@ def test_a_host_with_storage_off_leaves_the_certificates_unread(world, monkeypat
     assert "hsmctl key cert list" in world.run("status", "-o", "wide").out
 
 
-def test_an_issuer_is_renewed_by_a_plain_import(world):
-    store(world, "issuer", lasting(5))
+@pytest.mark.parametrize(("verb", "is_ca"), [("cert import", False), ("cert import", True), ("import", True)])
+def test_a_certificate_without_a_key_is_renewed_by_a_plain_import(world, verb, is_ca):
+    Path("old.pem").write_text(CA.below("other", NOW, KEY, ca=is_ca, days=(-100, 5)).pem)
+    world.do(f"key {verb} old.pem --label other")
     (advice,) = re.findall(r"next: hsmctl (key cert import .*)", world.run("status").out)
     assert "--replace" not in advice
+
+
+def test_the_certificate_of_a_ca_key_is_replaced(world):
+    world.do("key generate ec --label ca --for ca")
+    world.do("key selfsign ca --subject CN=CA --ca --days 5 --out 5.pem")
+    world.do("key cert import 5.pem --key ca")
+    assert "--replace" in world.run("status").out
 
 
 def test_a_hold_refuses_a_renewal(world):

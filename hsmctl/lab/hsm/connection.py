@@ -77,7 +77,11 @@ class ClientConnection(Conversation):
                 return
         self.hsm.node.library.begin_request()
         with self.hsm.node.restart_lock.shared():
-            yield from super().answer(request)
+            for reply in super().answer(request):
+                # With --lab, no client host is asked for the library's settings.
+                if op == "login" and isinstance(facts := reply.get("ok"), dict):
+                    reply["ok"] = {**facts, "hides_certificates": self.hsm.node.library.hides_certificates}
+                yield reply
 
     def reopen(self) -> None:
         """Reopen the PKCS#11 session after SoftHSM was restarted.

@@ -182,6 +182,11 @@ class EmulatedLibrary:
         self._cluster = _ClusterFacts(self._folder, self._record)
         self._pairs.forget()
 
+    @property
+    def hides_certificates(self) -> bool:
+        """Whether the HSM can store certificates, but the client has certificate storage off."""
+        return not self._cluster.settings.certificate_storage and self._record.place.hsm_type != "hsm1.medium"
+
     @contextmanager
     def bypassed(self) -> Iterator[None]:
         """Let calls reach SoftHSM unchanged: cloudhsm-cli does not use this library."""
@@ -370,7 +375,7 @@ class EmulatedLibrary:
             foreign += self._public_keys_of_others(
                 session, {**template, Cka.CLASS: pack_ulongs(PUBLIC), Cka.TOKEN: YES}
             )
-        if object_class in (None, CERTIFICATE) and not self._cluster.settings.certificate_storage:
+        if object_class in (None, CERTIFICATE) and self.hides_certificates:
             hidden = set(self._find(session, {**template, Cka.CLASS: pack_ulongs(CERTIFICATE), Cka.TOKEN: YES}))
             self._search_results[session] = [handle for handle in self._search_results[session] if handle not in hidden]
         elif object_class in (None, CERTIFICATE):

@@ -61,7 +61,7 @@ class SeenCertificate:
     key_id: str = ""
     """The id of a stored certificate in hex, which joins it to its key."""
     has_key: bool | None = None
-    """For a stored certificate without an id, whether its key is in the cluster; None if nobody has looked."""
+    """For a stored certificate of a CA or without an id, whether its key is in the cluster; None if nobody looked."""
     is_dismissed: bool = False
     """Whether an operator has said that its expiry does not matter."""
 

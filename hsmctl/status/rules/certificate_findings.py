@@ -228,9 +228,9 @@ def _stored_renewal_advice(listed: ListedCertificate, reading: CertificateReadin
 
 
 def _is_of_a_key(certificate: SeenCertificate) -> bool:
-    """Return whether a stored certificate is a key's own. An integration gives an issuer its digest as the id."""
-    if certificate.key_id:
-        return certificate.key_id != certificate.sha256[:16]
+    """Return whether a stored certificate is a key's own. The key of another crypto user may be out of sight."""
+    if certificate.key_id and not certificate.is_authority:
+        return True
     if certificate.has_key is None:
-        return not certificate.is_authority
+        return bool(certificate.key_id) or not certificate.is_authority
     return certificate.has_key

@@ -294,7 +294,10 @@ class Token:
         """
         with self._close_on_error():
             arguments = {"user": user, "password": password.reveal(), "token": token}
-            self._vendor = str(next(self._replies("login", arguments)).get("manufacturer", ""))
+            answer = next(self._replies("login", arguments))
+        self._vendor = str(answer.get("manufacturer", ""))
+        if self._replica.is_single_hsm and answer.get("hides_certificates"):
+            self.stores_certificates = False
         self._frame_limit = LIMIT
 
     def set_deadline(self, deadline: float) -> None:

@@ -148,6 +148,8 @@ def test_no_search_finds_a_certificate_with_storage_off(hsm, token):
     certificate = token.objects.create(CERTIFICATE)
     with client_settings(hsm, "--disable-certificate-storage"):
         found = (*token.objects.find({"class": 1}), *token.objects.find({"label": b"cert"}), *token.inventory().keys)
+        with hsm.open() as later:
+            assert not later.stores_certificates
     token.objects.destroy(certificate)
     assert certificate not in found
 
