@@ -162,13 +162,6 @@ class PasswordChanges(Service):
         if was_refused:
             risk = f"this sets the stored password of {name}, which the HSMs have refused. {stored.history}"
             return self._with_confirmation(plan, cluster, name, risk, stored.fix)
-        if newer_password != password and (owners := places.other_owners(cluster, name, source)):
-            risk = (
-                f"this sets the password in {passwords.describe_place(place, name)}, "
-                f"which may be that of {list_names(owners)}."
-            )
-            fix = Fix(says="store this cluster's password in a place of its own", command=stored.name_place)
-            return self._with_confirmation(plan, cluster, name, risk, fix)
         risk = f"this sets the stored password of {name}, which may be an old one."
         set_at = change.at if change and not may_be_old else None
         if changed_at := self.use(OutsideChanges).last_unknown_change(
@@ -178,6 +171,13 @@ class PasswordChanges(Service):
                 f" The audit log shows a change on {changed_at:%Y-%m-%d at %H:%M} UTC, after its last use by hsmctl."
             )
             return self._with_confirmation(plan, cluster, name, risk, stored.fix)
+        if newer_password != password and (owners := places.other_owners(cluster, name, source)):
+            risk = (
+                f"this sets the password in {passwords.describe_place(place, name)}, "
+                f"which may be an old one, and may be that of {list_names(owners)}."
+            )
+            fix = Fix(says="store this cluster's password in a place of its own", command=stored.name_place)
+            return self._with_confirmation(plan, cluster, name, risk, fix)
         is_unproved = any(map(_sets_stored_password, plan.steps))
         if may_be_old:
             risk += f" {stored.history}"

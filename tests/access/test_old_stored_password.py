@@ -62,6 +62,13 @@ def test_the_application_keeps_a_password_that_was_changed_without_hsmctl(vault,
     assert vault.password(USER) == Secret(ROTATED)
 
 
+def test_a_place_that_another_cluster_reads_does_not_hide_the_change(vault):
+    vault.add_cluster()
+    log_change(vault)
+    lock(vault)
+    assert "The audit log shows a change" in vault.run(UNLOCK, ExitCode.USAGE).err
+
+
 def test_the_advice_to_store_the_current_password_ends_the_stop(vault):
     log_change(vault)
     lock(vault, password=ROTATED)

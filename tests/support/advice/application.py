@@ -45,17 +45,15 @@ class Application:
         self._stop()
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         self._process = subprocess.Popen([_CLI, "interactive"], text=True, env=os.environ, **pipes)
-        assert self._answers(f"login --username {USER} --role crypto-user --password {self.password}")
-
-    def is_connected(self) -> bool:
-        """Whether the running process still finds its key."""
-        return self._answers(_FIND_KEY)
-
-    def _answers(self, line: str) -> bool:
-        self._process.stdin.write(f"{line}\n")
+        self._process.stdin.write(f"login --username {USER} --role crypto-user --password {self.password}\n")
         self._process.stdin.flush()
-        verdicts = (answer for answer in self._process.stdout if '"error_code"' in answer)
-        return _SUCCESS in next(verdicts, "")
+        assert _SUCCESS in next(line for line in self._process.stdout if '"error_code"' in line)
+
+    def was_connected(self) -> bool:
+        """Let the running process find its key and end, and return whether it could."""
+        self._process.stdin.write(f"{_FIND_KEY}\n")
+        self._process.stdin.close()
+        return '"returned_key_count": 1' in self._process.stdout.read()
 
     def _stop(self) -> None:
         if self._process:

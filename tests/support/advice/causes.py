@@ -11,7 +11,6 @@ from slow.interruptions import die_at
 from support.advice.application import USER, Application
 from support.advice.follower import Follower
 from support.advice.incident import follow_incident
-from support.advice.scenes import NO_SINGLE_READING
 from support.advice.two_clusters import TwoClusters
 from support.forked_runs import CLIENT, KILLED, hsmctl, shell
 
@@ -69,7 +68,7 @@ def expiring_anchor(lab: TwoClusters, *, restarts: bool = True) -> Follower:
         chores["restart"] = application.restart
     with application.running():
         follower = follow(lab, application, chores=chores)
-        assert application.is_connected(), f"the application has lost its connection\n{follower.transcript}"
+        assert application.was_connected(), f"the application has lost its connection\n{follower.transcript}"
     return follower
 
 
@@ -107,8 +106,15 @@ def _stored_serials(lab: TwoClusters, hsm_id: str, *files: str) -> list[int]:
     return [certificate.serial_number for certificate in certificates if certificate.signature in content]
 
 
+def _part_passwords(lab: TwoClusters) -> None:
+    """Let the cluster billing read its password from a place of its own."""
+    shell(f"cp -p {lab.files.secret(USER)} billing.password")
+    do(lab, f"config set cluster.{lab.billing}.password file:{lab.folder}/billing.password")
+
+
 def _rotate_without_hsmctl(lab: TwoClusters, application: Application) -> dict[str, Callable[[], object]]:
     """Return the chore of an operator who knows the application's new password."""
+    _part_passwords(lab)
     do(lab, "sync check orders")
     admin = f"admin:{lab.files.secret('admin').read_text().strip()}"
     change = f"user change-password --username {USER} --role crypto-user --password {ROTATED}"
@@ -130,6 +136,32 @@ def locked_after_rotation(lab: TwoClusters) -> Follower:
         lab.inject("user-locked", user=USER, hsm=hsm["hsm_id"])
     lab.skip(5 * 60)
     return follow(lab, application, chores=chores, reads_plans=True)
+
+
+def foreign_ca(lab: TwoClusters) -> Follower:
+    application = begin(lab)
+    lab.inject("client-ca")
+    lab.run("hsmctl client check app1 --cluster orders --context prod")
+    return follow(lab, application, knowledge={"FILE": "lab/ca/customer-ca.pem"})
+
+
+def unlisted_gap(lab: TwoClusters) -> Follower:
+    """An HSM lacks a key of a crypto user whose password hsmctl does not have."""
+    application = begin(lab)
+    admin = f"admin:{lab.files.secret('admin').read_text().strip()}"
+    create = f"user create --username batch --role crypto-user --password {ROTATED}"
+    shell(f"{_CLI} {create}", CLOUDHSM_ROLE="admin", CLOUDHSM_PIN=admin)
+    as_batch = {"CLOUDHSM_ROLE": "crypto-user", "CLOUDHSM_PIN": f"batch:{ROTATED}"}
+    shell(f"{_CLI} key generate-symmetric aes --key-length-bytes 32 --label batch-kek", **as_batch)
+    lab.inject("key-missing", key="batch-kek", hsm=lab.nodes(lab.orders)[1]["hsm_id"])
+    lab.skip(25 * 60)
+    shell(f"umask 077; echo {ROTATED} >batch.password")
+    follower = follow(lab, application, knowledge={"secretsmanager:NAME": f"file:{lab.folder}/batch.password"})
+    assert (
+        '"cluster-coverage": "full"'
+        in shell(f"{_CLI} key list --verbose --filter attr.label=batch-kek", **as_batch).stdout
+    )
+    return follower
 
 
 def old_backup(lab: TwoClusters) -> Follower:
@@ -159,6 +191,7 @@ def forgotten_hold(lab: TwoClusters) -> Follower:
 def killed_rotation(lab: TwoClusters) -> Follower:
     """The application reads its password where hsmctl stores it, as soon as the rotation has ended."""
     application = begin(lab)
+    _part_passwords(lab)
     line = f"user change-password {USER} --cluster orders --confirm {lab.orders[-6:]} --context prod"
     hsmctl(line, (KILLED,), prepare=partial(die_at, "step-done", 3))
     follower = Follower(lab, notes_causes=True)
@@ -183,12 +216,16 @@ SCENES_BY_CAUSE: dict[Cause, dict[str, CauseScene]] = {
     Cause.TOO_FEW: {"deleted": deleted_hsm},
     Cause.TOO_OLD: {"backup": old_backup},
     Cause.EXPIRY: {str(kind): scene for kind, scene in CERTIFICATE_SCENES.items()},
-    Cause.MISSING: {"key": faults("key-missing"), "user": faults("user-missing")},
-    Cause.DIFFERS: {"attribute": faults("key-attribute"), "locked": locked_after_rotation},
-    Cause.LASTING_GAP: {"unlisted": faults(NO_SINGLE_READING, "key-missing")},
+    Cause.MISSING: {"key": faults("key-missing")},
+    Cause.DIFFERS: {
+        "attribute": faults("key-attribute"),
+        "user": faults("user-missing"),
+        "locked": locked_after_rotation,
+    },
+    Cause.LASTING_GAP: {"unlisted": unlisted_gap},
     Cause.LOGIN_REFUSED: {"rotated": rotated_password},
-    Cause.NOT_CONNECTED: {"ca": faults("client-ca")},
-    Cause.CLIENT_SETUP: {"stale": faults("client-stale")},
+    Cause.NOT_CONNECTED: {"stale": faults("client-stale")},
+    Cause.CLIENT_SETUP: {"foreign": foreign_ca},
     Cause.PATH: {"group": faults("net-group")},
     Cause.HELD: {"forgotten": forgotten_hold},
     Cause.INTERRUPTED: {"rotation": killed_rotation},
