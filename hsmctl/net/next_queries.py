@@ -30,7 +30,7 @@ from hsmctl.net.rules.on_premises import backup_attachments, site_gateways
 from hsmctl.net.rules.pods import node_of
 from hsmctl.net.rules.route import RouteTable, TargetKind, choose_route, unread_lists
 from hsmctl.net.rules.security_group import GroupReferences, Opening, check_opening
-from hsmctl.net.rules.transit_gateway import PEERINGS, SITE_KINDS, Attachment
+from hsmctl.net.rules.transit_gateway import FIREWALL_KIND, PEERINGS, SITE_KINDS, Attachment
 from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_route
 
 
@@ -528,6 +528,8 @@ class _Round:
         if hop.kind in SITE_KINDS and not destination.vpc_id:
             self._follow_site_attachment(hop, region)
             return True
+        if hop.kind == FIREWALL_KIND:
+            return self._follow_attachment_table(hop.gateway_id, hop.id, destination, region)
         if hop.kind not in PEERINGS:
             return False
         far_region = self._needed.region_across(hop, region)

@@ -27,7 +27,7 @@ CASES = {
     "posture report": ("", "<!DOCTYPE html>"),
     "metrics write": ("", "# HELP hsmctl_"),
     "metrics targets": ("", "["),
-    "metrics rules": ("", "groups:"),
+    "metrics rules": ("", "# Prometheus rules"),
     "metrics dashboard": ("", "{"),
     "metrics container": ("", "# In a checkout"),
     "metrics cronjob": ("", "# A Kubernetes CronJob"),

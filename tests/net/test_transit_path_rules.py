@@ -125,7 +125,7 @@ def test_a_route_to_another_vpc_is_wrong() -> None:
     assert "vpc-h is not there" in finding(pair, FindingCode.TGW_ROUTE_WRONG_ATTACHMENT).sentence
 
 
-@pytest.mark.parametrize("kind", ["connect", "client-vpn", "network-function"])
+@pytest.mark.parametrize("kind", ["connect", "client-vpn"])
 def test_attachments_that_cannot_be_checked_are_unknown(kind: str) -> None:
     document = scenario("transit")
     routes(document)[0]["TransitGatewayAttachments"][0]["ResourceType"] = kind

@@ -302,6 +302,13 @@ def test_a_scrape_between_two_rules_does_not_end_an_alert(tmp_path, scrapes_ever
         assert silent == [12]
 
 
+def test_an_undisturbed_alert_begins_after_its_wait_and_ends_with_its_cure(tmp_path, scrapes_every_two_minutes):
+    queries = [(FIRING, minute) for minute in range(13)]
+    results = replay(tmp_path, scrapes_every_two_minutes, queries)
+    firing = [query[1] for query in queries if FAILED_HSM in names_of(results.samples[query])]
+    assert firing == [*range(1, 10)]
+
+
 def test_a_fresh_prometheus_keeps_an_alert_whose_exporter_dies_at_once(tmp_path):
     series = exporter([scrape(FAULTS["node-down"])] * 2 + [DEAD] * 8)
     queries = [(FIRING, minute) for minute in range(1, 10)]
@@ -377,10 +384,17 @@ def test_a_missing_key_is_not_resolved_by_an_exporter_that_has_not_listed_the_ke
     assert min(alerts_by_minute(tmp_path, series, "CloudHsmKeyMissing")) == 1
 
 
+@pytest.mark.parametrize("handover", ["takeover", "other target"])
+def test_a_missing_key_outlasts_a_late_handover_from_a_dead_exporter(tmp_path, handover):
+    seen = scrape(FAULTS["key-missing"], check_keys)
+    series = HANDOVERS[handover]([seen] * 3 + [DEAD] * (HANDOVER - 3), [scrape()] * 8 + [seen] * 17)
+    assert min(alerts_by_minute(tmp_path, series, "CloudHsmKeyMissing")) == 1
+
+
 def test_an_exporter_that_never_lists_the_keys_keeps_the_old_alert_until_its_own_fires(tmp_path):
     series = taken_over([scrape(FAULTS["key-missing"], check_keys)] * HANDOVER, [scrape()] * 25)
-    results = replay(tmp_path, series, [(FIRING, HANDOVER + 12), (FIRING, HANDOVER + 16)])
-    assert names_of(results.samples[FIRING, HANDOVER + 12]) == {"CloudHsmKeyMissing"}
+    results = replay(tmp_path, series, [(FIRING, HANDOVER + 14), (FIRING, HANDOVER + 16)])
+    assert names_of(results.samples[FIRING, HANDOVER + 14]) == {"CloudHsmKeyMissing"}
     assert names_of(results.samples[FIRING, HANDOVER + 16]) == {"HsmctlSyncCheckStopped"}
 
 

@@ -11,7 +11,8 @@ from support.world import World
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import manual_text
-from hsmctl.base.settings.loader import read
+from hsmctl.base.settings import Flags
+from hsmctl.base.settings.loader import load, read
 from hsmctl.status.commands.exporter_home import POD_NAMESPACE
 
 
@@ -120,8 +121,8 @@ def secret(tmp_path_factory):
     return folder / "secret"
 
 
-def test_the_manual_gives_the_exporter_the_shared_state(secret):
-    assert read(secret / "config.toml")["prod"].state
+def test_the_manual_gives_the_shared_state_to_an_exporter_that_names_no_context(secret):
+    assert load(Flags(), {"HSMCTL_CONFIG": str(secret / "config.toml")}).context.state
 
 
 def test_the_manual_gives_the_exporter_the_files_that_its_settings_name(secret):

@@ -85,6 +85,13 @@ def test_the_page_of_a_refused_password_says_how_to_allow_a_retry(tmp_path):
     assert "hsmctl login reset crypto_user --context prod" in step
 
 
+def test_the_page_of_a_password_that_the_exporter_does_not_read_keeps_its_own_step():
+    dismiss = Command("sync dismiss", "ann", cluster=CLUSTER, options={"--reason": "unused"})
+    step = NextStep(StepAction.REPAIR, "", "Correct it, or dismiss it.", dismiss)
+    problem = replace(problem_with("status", Cause.LOGIN_REFUSED, client=""), remedy=Remedy(steps=(step,)))
+    assert what_to_do(problem, LABELS, IN_TEAM).startswith("Correct it, or dismiss it: hsmctl sync dismiss ann ")
+
+
 @pytest.mark.parametrize(("home", "where"), [(ALONE, "there: X=1 "), (IN_TEAM, "")], ids=["own state", "shared state"])
 def test_a_stored_problem_is_ended_in_the_state_that_has_it(home, where):
     assert what_to_do(problem_with("net probe"), LABELS, home) == f"{where}hsmctl net probe {OPTIONS}"
@@ -107,7 +114,7 @@ def test_a_repaired_host_is_checked_again_in_the_state_that_has_its_problem(home
 
 def test_a_pod_is_reached_with_kubectl():
     home = exporter_home({"KUBERNETES_SERVICE_HOST": "10.96.0.1", "POD_NAMESPACE": "mon"}, ())
-    assert home.prefix.startswith(f"kubectl exec -n mon {socket.gethostname()} -- /")
+    assert home.prefix.startswith(f"kubectl exec -it -n mon {socket.gethostname()} -- /")
 
 
 def test_only_a_context_with_a_bucket_has_shared_state():

@@ -24,6 +24,9 @@ NO_REFERENCING_ZONE = "use1-az3"
 PEERINGS = frozenset({"peering", "tgw-peering"})
 """The resource types of attachments that lead to another transit gateway."""
 
+FIREWALL_KIND = "network-function"
+"""The resource type of a firewall that is attached directly, and sends packets back into the gateway."""
+
 SITE_KINDS = frozenset({"vpn", "direct-connect-gateway", "client-vpn"})
 """The resource types of attachments that lead out of AWS, and that hsmctl checks."""
 UNMODELLED_SITE_KINDS = frozenset({"connect", "vpn-concentrator"})

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from hsmctl.net.rules.endpoint import Subnet
-from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetFinding
+from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, Invisible, NetFinding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
 from hsmctl.net.rules.on_premises import (
     SiteGateway,
@@ -31,6 +31,7 @@ from hsmctl.net.rules.packet_path import PacketPath
 from hsmctl.net.rules.route import Route, TargetKind
 from hsmctl.net.rules.route import choose_route as choose_vpc_route
 from hsmctl.net.rules.route_findings import middlebox, pass_through_site
+from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.transit_findings import (
     blackhole_route_finding,
@@ -47,6 +48,7 @@ from hsmctl.net.rules.transit_findings import (
 )
 from hsmctl.net.rules.transit_fixes import new_routes, peering_to_destination
 from hsmctl.net.rules.transit_gateway import (
+    FIREWALL_KIND,
     PEERINGS,
     SITE_KINDS,
     Attachment,
@@ -142,8 +144,9 @@ def _follow_route_tables(
 ) -> tuple[Subnet, ...]:
     """Follow route tables until a route leaves the transit gateways; return the subnets where it does.
 
-    A route may lead into a VPC, to a site if the destination is in no VPC, or to a peered gateway that the packet has
-    not passed yet (`path.via` has those it has). Any other route is reported as leading to the wrong place.
+    A route may lead into a VPC, to a site if the destination is in no VPC, or to a peered gateway or a firewall that
+    the packet has not passed yet (`path.via` has those it has). Any other route is reported as leading to the wrong
+    place.
     """
     route = _look_up_route(path, gateway_id, attachment_id)
     if route is None:
@@ -157,6 +160,9 @@ def _follow_route_tables(
     if kind in PEERINGS and resource_id not in path.via:
         path.add_hop(HopKind.TRANSIT_GATEWAY, resource_id, via=True)
         return _follow_route_tables(path, resource_id, next_attachment, entrance)
+    if kind == FIREWALL_KIND and next_attachment not in path.via:
+        _pass_firewall(path, next_attachment)
+        return _follow_route_tables(path, gateway_id, next_attachment, entrance)
     is_connected = path.destination.vpc_id in ("", *path.snapshot.neighbors_of(path.flow.source.vpc_id))
     if kind == "direct-connect-gateway" and path.flow.source.vpc_id and not is_connected:
         pass_through_site(path, resource_id)
@@ -166,6 +172,16 @@ def _follow_route_tables(
     if not finding.blocks:
         path.unmodelled = next_attachment
     return _continue_anyway(path, gateway_id, entrance)
+
+
+def _pass_firewall(path: PacketPath, attachment_id: str) -> None:
+    """Pass a firewall that is attached directly. As behind any other, rules that name a group stop matching."""
+    path.add_hop(HopKind.APPLIANCE, attachment_id, via=True)
+    finding = middlebox(attachment_id, FIREWALL_KIND, path.direction)
+    path.add_findings(replace(finding, code=FindingCode.TGW_ATTACHMENT_TYPE_OPAQUE, invisible=Invisible.FIREWALL))
+    path.limit_references(
+        GroupReferences(ingress=False, egress=False, broken_at=attachment_id, why="hides the source address")
+    )
 
 
 def _look_up_route(path: PacketPath, gateway_id: str, attachment_id: str) -> TransitRoute | None:

@@ -22,7 +22,7 @@ def exporter_home(environ: Mapping[str, str], contexts: Iterable[Context]) -> Ex
     if "KUBERNETES_SERVICE_HOST" in environ:
         namespace = ["-n", environ[POD_NAMESPACE]] if POD_NAMESPACE in environ else []
         folder = sysconfig.get_path("scripts") + "/"
-        prefix = shlex.join(["kubectl", "exec", *namespace, socket.gethostname(), "--", folder])
+        prefix = shlex.join(["kubectl", "exec", "-it", *namespace, socket.gethostname(), "--", folder])
         return ExporterHome(place="in the exporter's pod", prefix=prefix, shared_contexts=shared)
     place = f"on the exporter's host {socket.gethostname()}, as {environ.get('USER') or 'its user'}"
     variables = "".join(f"{name}={shlex.quote(environ[name])} " for name in _OWN_FOLDERS if environ.get(name))

@@ -11,10 +11,10 @@ from hsmctl.base.command import (
     ShellContext,
     advice_in_one_line,
     change_commands,
+    commands_in,
     for_cluster,
     in_context,
     join_text,
-    parts_of,
 )
 from hsmctl.base.text_format import list_names, printable
 from hsmctl.host.rules.probe import LOCAL
@@ -90,8 +90,7 @@ def what_to_do(problem: Problem, labels: Mapping[str, str], home: ExporterHome) 
         return in_context(for_cluster(advice, cluster_id), _shell_context(labels))
 
     advice = runnable(_advice(problem, cluster_id))
-    commands = [part for part in parts_of(advice) if isinstance(part, Command)]
-    if problem.client == LOCAL or (has_own_state and any(map(_ends_stored_problem, commands))):
+    if problem.client == LOCAL or (has_own_state and any(map(_ends_stored_problem, commands_in(advice)))):
         return printable(f"{home.place}: {_at_home(advice_in_one_line(advice), home)}")
     line = advice_in_one_line(advice)
     if has_own_state and problem.cause is Cause.CLIENT_SETUP and problem.as_of:
@@ -103,9 +102,13 @@ def what_to_do(problem: Problem, labels: Mapping[str, str], home: ExporterHome) 
 def _advice(problem: Problem, cluster_id: str | None) -> str:
     """Return the next step. If that has no command, it ends with `status`.
 
-    No check tries a refused password again, even if the HSMs have since been given that very password.
+    No check tries a refused password again, even if the HSMs have since been given that very password. A dismissal is
+    advised only for a password that the exporter does not read.
     """
     if problem.cause is Cause.LOGIN_REFUSED:
+        for own_step in problem.remedy.steps:
+            if any(command.verb == "sync dismiss" for command in commands_in(own_step.command)):
+                return join_text(": ", (own_step.says.removesuffix("."), own_step.command))
         user = problem.sync_finding.listed_by if problem.sync_finding else ""
         return "give the exporter the current password; if it has that already, allow a retry: " + reset_command(user)
     step = problem.next_step

@@ -186,8 +186,10 @@ or {KEPT_CONDITION}{{cause="{STALE}"}} and on (job, instance) {UNSEEN_PLACE}
 # Its problem lies in a blind spot of the exporter.
 or {KEPT_CONDITION} and on {_SUBJECT} {PROBLEM} < time()
 # Another exporter has its cluster now, and gets {_FIRST_CHECK_SECONDS} s to list the keys for the first time.
-or ({KEPT_CONDITION}{{topic=~"keys|users"}} unless {KEPT_CONDITION} > 0 < time() - {_FIRST_CHECK_SECONDS})
-  and on (region, cluster) (hsmctl_cluster_level unless hsmctl_last_key_check_time_seconds)
+or {KEPT_CONDITION}{{topic=~"keys|users"}} and on (region, cluster) (
+    hsmctl_cluster_level unless hsmctl_last_key_check_time_seconds
+    unless hsmctl_cluster_level offset {_FIRST_CHECK_SECONDS}s
+  )
   unless ignoring (topic, about, severity, cause) hsmctl_cluster_level
 # A scrape has arrived during this evaluation, so the rules above may have read different ones.
 or {KEPT_CONDITION} and on (job, instance) (
