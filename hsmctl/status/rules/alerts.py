@@ -325,7 +325,7 @@ or min by (job) (
     ),
     MonitoringAlert(
         name="HsmctlNoMetrics",
-        comment="No exporter reports a cluster. It does not begin while one of the alerts above gives the reason.",
+        comment="No exporter reports a cluster. It does not begin beside HsmctlExporterDown or HsmctlNotRead.",
         expression="""\
 absent(hsmctl_cluster_level) unless on () (
   ALERTS{alertname=~"HsmctlExporterDown|HsmctlNotRead"}

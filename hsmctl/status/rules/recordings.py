@@ -88,7 +88,7 @@ group by {PLACE} (
   # Its exporter is down, is starting, or has no pod.
   or {MONITORED_PLACE} and on (job, instance) (min_over_time(up{_GRACE}) == 0 or hsmctl_collections_total == 0)
   or {MONITORED_PLACE} and on (job) {PODLESS_JOB}
-  # A list of targets that was made while AWS failed has the region in place of its clusters.
+  # If AWS fails while an exporter lists its targets, one failing target for the region replaces those of the clusters.
   or {MONITORED_PLACE} and on (job, context, region)
     min_over_time(hsmctl_probe_success{{instance!~".*/cluster-.*"}}{_GRACE}) == 0
 )""",
@@ -101,7 +101,7 @@ group by {PLACE} (
     Recording(
         EMPTIED_PLACE,
         "For each place that has had a cluster, 1 if AWS says that all are gone, and else 0. A place that never had one"
-        " may be a mistyped target.",
+        " may be a mistyped target. The [1h] bridges a restart of Prometheus.",
         f"""\
 max without (cluster, name) (hsmctl_cluster_level) * 0
 or last_over_time({EMPTIED_PLACE}[1h]) * 0 + 1 and on {PLACE} {_ANSWERED_PLACE}
@@ -136,7 +136,7 @@ def monitoring_conditions(sync_max_age: float) -> tuple[Recording, ...]:
         ),
         Recording(
             SEEN_CONDITION,
-            f"An exporter's metrics are older than {STALE_SECONDS} s.",
+            f"An exporter's metrics are older than {STALE_SECONDS} s. The summary of HsmctlStale repeats that limit.",
             f"time() - hsmctl_collection_time_seconds > {STALE_SECONDS}",
             {"cause": STALE},
         ),
@@ -177,7 +177,7 @@ or ({KEPT_CONDITION} unless {SEEN_CONDITION} unless on (job, instance) up)
         HIDDEN_CONDITION,
         "The conditions of the last evaluation whose end could not be seen now.",
         f"""\
-# Its place does not answer. The two conditions about answers need less to be seen.
+# Its place does not answer. But any answer shows whether "{NOT_READ}" and "{STALE}" have ended.
 {KEPT_CONDITION}{{cause!~"{NOT_READ}|{STALE}"}} and on {PLACE} {UNSEEN_PLACE}
 or {KEPT_CONDITION}{{cause="{NOT_READ}"}} and on {PLACE} {UNSEEN_PLACE}
   unless on {PLACE} (hsmctl_place_read or hsmctl_probe_success)
@@ -199,7 +199,8 @@ or {KEPT_CONDITION} and on (job, instance) (
     ),
     Recording(
         KEPT_CONDITION,
-        "What the alerts select. The value is 0 while a condition is confirmed, and else the time when that ended.",
+        "What the alerts select. The value is 0 while a condition is confirmed, and else the Unix time since when it"
+        " is hidden.",
         f"""\
 {SEEN_CONDITION} * 0
 # It is replaced, but the alert with the new labels does not fire yet.
@@ -207,7 +208,7 @@ or {REPLACED_CONDITION} * 0 and on {_ANY_TARGET} {WAITING_CONDITION}
 # It is hidden and not replaced, for at most {_LONGEST_SECONDS} s.
 or ({HIDDEN_CONDITION} > 0 or {HIDDEN_CONDITION} + time()) > time() - {_LONGEST_SECONDS}
   unless {REPLACED_CONDITION}
-  # If its alert does not fire, for only {_GRACE_SECONDS} s: that saves its wait, but one sighting does not complete it.
+  # If its alert does not fire yet, for only {_GRACE_SECONDS} s. So one sighting completes only a shorter `for`.
   unless (
     {HIDDEN_CONDITION} > 0 <= time() - {_GRACE_SECONDS} unless on {_SUBJECT}
       ALERTS{{{_OUR_ALERTS},alertstate="firing"}}

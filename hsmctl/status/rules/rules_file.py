@@ -37,10 +37,10 @@ _HEADER = f"""\
 # 1. {SEEN_CONDITION} has what is wrong now. The limits for backups and the like are the exporter's.
 # 2. A series also ends when its exporter dies or cannot read AWS. That is no cure, so {HIDDEN_CONDITION}
 #    has the earlier conditions whose end cannot be seen, and {KEPT_CONDITION} carries them on for up to a day.
-# 3. The alerts select from {KEPT_CONDITION}, so they end only when an exporter sees the cure.
+# 3. The alerts select from {KEPT_CONDITION}, so they end with a seen cure, after that day, or with their target.
 # A rule that reads its own name, or that of a later rule, gets the value of the last evaluation. So keep the rules in
 # one group and in this order, load them once, and evaluate them at least every two minutes.
-# You can change an alert's `for`, labels and annotations freely. Durations in an expression are in seconds."""
+# You can change an alert's `for`, severity and annotations, and add labels of new names. Bare times are seconds."""
 _OWN_RUNBOOK = "http://{{ or $labels.exporter $labels.instance }}/runbook"
 """The template for the URL of the runbook page that every exporter serves."""
 _PRINTED_RUNBOOK = "hsmctl help runbook"
