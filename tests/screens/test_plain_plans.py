@@ -93,7 +93,7 @@ async def test_the_wizard_numbers_a_restore_as_its_plan_does(tmp_path):
     world.journal.append("operation-started", {"operation": "01A", "plan": plan})
     async with staged(connection, (120, 40)) as stage:
         stage.app.go("ceremony", None)
-        await stage.sees("Left at step 1", "1 Cluster", "2 More AZs")
+        await stage.sees("At step 1", "1 Cluster", "2 More AZs")
         assert "Verify hardware" not in stage.text
 
 

@@ -79,7 +79,7 @@ async def test_the_command_of_a_plan_has_the_typed_reason():
         await stage.app.push_screen(window)
         await stage.settle()
         window.query("Collapsible").last().collapsed = False
-        await stage.press("o", "k")
+        await stage.press("enter", "o", "k")
         await stage.sees("hsmctl hsm add --allow-degraded ok")
 
 

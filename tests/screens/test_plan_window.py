@@ -90,7 +90,7 @@ async def test_the_box_and_a_wrong_password_cost_nothing_else_that_was_typed() -
     )
     async with opened() as stage:
         await stage.app.push_screen(window, results.append)
-        await stage.pilot.pause()
+        await stage.pilot.press("enter")
         for field, text in zip(window.query(Input), ("why", HSMS[0][-6:], "wrong", "horse", "house"), strict=True):
             field.value = text
         await stage.pilot.press("up", "space")
@@ -117,7 +117,7 @@ async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_pat
         stage.app.session.arming.arm()
         await stage.press("2")
         await stage.pilot.press("ctrl+d")
-        await stage.sees("1 ACTIVE HSM would remain", "^f  Add HSM")
+        await stage.sees("1 ACTIVE HSM would remain", " f  Add HSM")
         stage.app.screen.query_one("#typed", Input).value = HSMS[0][-6:]
         await stage.pilot.press("ctrl+f")
         await stage.sees("Add 1 HSM to")

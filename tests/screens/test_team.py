@@ -21,7 +21,7 @@ async def test_the_work_of_another_machine_is_shown_until_the_bucket_fails(tmp_p
     next(events)
     async with staged(team.hsmctl(folder=tmp_path / "b"), (120, 40)) as stage:
         await stage.press("x")
-        await stage.sees_line("Add 1 HSM", "running")
+        await stage.sees_line("Running: Add 1 HSM")
         stage.app.go("team", None)
         await stage.sees_line(CLUSTER, "held")
         team.bucket.down = True

@@ -8,8 +8,10 @@ from collections.abc import Iterable, Sequence
 from hsmctl.base.command import Advice, join_text, parts_of
 
 _WORD = re.compile(r"([\w/@-]+(?:\.[\w/@-]+)*)")
-_NAME = re.compile(r"[A-Za-z]|^\d+(\.\d+){3}")
-"""Matches a word that can be a name or an address. A count or a time is neither."""
+_NUMBER = re.compile(r"[\d-]+(\.\d+)?")
+"""Matches a count, or a part of a date or time."""
+_BEFORE_NAME = ("", "admin", "client", "host", "key", "on", "user")
+"""The words after which one of plain letters is a name; the empty one stands for the beginning."""
 
 
 def fold_alike_warnings(warnings: Iterable[str]) -> tuple[str, ...]:
@@ -41,8 +43,13 @@ def _differing_names(first: str, second: str) -> tuple[str, str] | None:
         return None
     name, other_name = differences[0]
     opening = parts_of(first)[0]
-    is_in_opening = not isinstance(opening, Advice) and name in _WORD.split(opening)
-    if is_in_opening and (name, name) not in pairs and _NAME.search(name) and _NAME.search(other_name):
+    words = _WORD.findall(opening)
+    if isinstance(opening, Advice) or name not in words or (name, name) in pairs:
+        return None
+    if _NUMBER.fullmatch(name) or _NUMBER.fullmatch(other_name):
+        return None
+    word_before = ("", *words)[words.index(name)]
+    if word_before in _BEFORE_NAME or not (name.isalpha() or other_name.isalpha()):
         return name, other_name
     return None
 
