@@ -70,9 +70,9 @@ def test_a_user_without_a_stored_password_is_repaired_without_a_confirmation(vau
     assert "would be refused" not in planned(vault, "repair")
 
 
-def test_a_stored_password_that_hsmctl_never_changed_is_not_called_old(vault):
+def test_a_stored_password_that_hsmctl_never_changed_needs_no_confirmation(vault):
     change_user(vault, USER, failures=5)
-    assert "may be an old one" not in planned(vault, "unlock")
+    assert "confirm" not in planned(vault, "unlock")
 
 
 def test_a_shared_password_that_may_be_another_clusters_needs_a_confirmation(vault):

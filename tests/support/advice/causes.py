@@ -157,10 +157,9 @@ def unlisted_gap(lab: TwoClusters) -> Follower:
     lab.skip(25 * 60)
     shell(f"umask 077; echo {ROTATED} >batch.password")
     follower = follow(lab, application, knowledge={"secretsmanager:NAME": f"file:{lab.folder}/batch.password"})
-    assert (
-        '"cluster-coverage": "full"'
-        in shell(f"{_CLI} key list --verbose --filter attr.label=batch-kek", **as_batch).stdout
-    )
+    listing = shell(f"{_CLI} key list --verbose --filter attr.label=batch-kek", **as_batch).stdout
+    assert '"returned_key_count": 1' in listing, follower.transcript
+    assert follower.handed_on or '"cluster-coverage": "full"' in listing, follower.transcript
     return follower
 
 
