@@ -294,6 +294,7 @@ async def _run(stage: Stage, noun: str, name: str, argument: str, seen: Seen) ->
         screen = _screen(stage)
     else:
         screen = await _arrive(stage, noun)
+        stage.app.forget_jumps()  # as if its tab had been chosen
     command = next(each for each in screen.commands if each.name == name)
     assert command.can_run_on(screen), name
     await screen.perform(command, argument)
