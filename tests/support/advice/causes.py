@@ -234,6 +234,7 @@ _ONLY_READS = "its step only reads, or waits"
 REASONS = {
     Cause.NONE: _NO_STEP,
     Cause.NOT_USED: _NO_STEP,
+    Cause.NOT_VISIBLE: _NO_STEP,
     Cause.PARKED: "it is no alarm; tests/support/routine/jobs.py brings a parked cluster back",
     Cause.RESTORE_TEST: _ONLY_READS,
     Cause.UNREAD: _ONLY_READS,
