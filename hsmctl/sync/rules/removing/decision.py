@@ -335,8 +335,16 @@ class LeavingHsm:
 
     @property
     def _is_ahead(self) -> bool:
-        """Whether it counts more keys than one HSM that stays, so that even a level one may lack a key that it has."""
-        return self.unlisted.is_ahead and not self._are_all_keys_listed
+        """Whether it counts more keys than one HSM that stays, so that even a level one may lack a key that it has.
+
+        A lead over its own replacement alone is none, if the older HSMs agree with it.
+        """
+        if not self.unlisted.is_ahead or self._are_all_keys_listed:
+            return False
+        older_ids = self.decision.staying_ids - self.counts.replacements.keys()
+        if not older_ids or older_ids == self.decision.staying_ids:
+            return True
+        return not self._compare(replace(self._keys.undeleted, staying_ids=older_ids), self.decision.problems).agree
 
     @property
     def _are_all_keys_listed(self) -> bool:
