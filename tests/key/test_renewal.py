@@ -212,6 +212,46 @@ def test_a_certificate_that_was_moved_aside_does_not_pass_on_its_label(web):
     assert stored(web) == only("web", "new.pem")
 
 
+@pytest.fixture
+def aliased(site):
+    """The key `web`, whose certificate has the label `shop`; new.pem renews it."""
+    site.plant("ec", "web")
+    issue(site, "old.pem", days=5)
+    issue(site, "new.pem")
+    site.key("cert import old.pem --key web --label shop")
+    return site
+
+
+def test_an_alias_that_differs_from_the_label_of_its_key_is_kept(aliased):
+    paste(aliased, aliased.key("cert import new.pem --key web"))
+    assert stored(aliased) == only("shop", "new.pem")
+
+
+def test_the_label_of_the_key_can_be_kept_instead_of_the_alias(aliased):
+    assert "as web and not as shop" in aliased.key("cert import new.pem --key web").err
+
+
+def test_a_deleted_copy_of_the_new_certificate_is_named(web):
+    web.key("cert import new.pem --key web --label next")
+    assert "deleted next" in web.key("cert import new.pem --key web --replace --label web").err
+
+
+def test_an_import_that_is_done_does_not_fail_on_counting_the_issuers(site, monkeypatch):
+    site.plant("ec", "web")
+    issue(site, "new.pem", length=2)
+    objects = site.world.real["alpha"].objects
+    find = objects.find
+
+    def failing_once_stored(template, most=None):
+        found = find(template, most)
+        if template == {"class": 1} and found:
+            raise DeviceError("the token refused", "the call failed", ckr="CKR_FUNCTION_FAILED")
+        return found
+
+    monkeypatch.setattr(objects, "find", failing_once_stored)
+    assert "left out 1 issuer" in site.key("cert import new.pem --key web").err
+
+
 def test_a_first_certificate_gets_no_warning(site):
     site.plant("ec", "web")
     issue(site, "new.pem")

@@ -25,7 +25,7 @@ from hsmctl.key.finding.stored_chains import StoredChains
 from hsmctl.key.io.certificates import certified_key, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
-from hsmctl.key.rules.renewal import Replacement, choose_replacement
+from hsmctl.key.rules.renewal import RENAME_RECORD, Replacement, choose_replacement
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
@@ -85,6 +85,7 @@ class CertificateRenewal(Service):
             name: Names the key, or the certificate to replace.
             label: The label of the certificate to replace, if the operator gave one.
         """
+        renames = list(self.journal.summary().records_of(RENAME_RECORD))
 
         def read(replica: Replica, token: Token) -> Renewal:
             search = KeySearch.for_token(token)
@@ -96,7 +97,7 @@ class CertificateRenewal(Service):
             own = [other for other in stored if certified_key(other.der) == certificate.public_key]
             if label is not None:
                 named = [other for other in named or own if other.identity.label == label]
-            replacement = choose_replacement(key, own, named, bytes(certificate.template["value"]))
+            replacement = choose_replacement(key, own, named, bytes(certificate.template["value"]), renames)
             search.find_related([key, *StoredChains(stored).issuers(own)])
             with_issuers = KeyFormats().with_issuers(certificate, in_file, self.clock.now())
             return Renewal(

@@ -351,6 +351,8 @@ def _renew(
     except KeyboardInterrupt:
         session.out.say("the key may now have both certificates; to finish, run the same command again")
         raise
+    for stray in renewal.replacement.strays:
+        session.out.say(f"note: deleted {stray.title}, which was the new certificate under another label")
     if old_chain:
         session.out.say("note: programs that have read the old certificate keep it until they are restarted")
     else:

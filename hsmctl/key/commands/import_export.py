@@ -44,7 +44,7 @@ from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
-from hsmctl.key.rules.renewal import doubled_id_warnings
+from hsmctl.key.rules.renewal import RENAME_RECORD, doubled_id_warnings
 from hsmctl.key.using.exporting import KeyExport
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -367,7 +367,9 @@ def show_imported(
     own_certificate = next((part for part in (key, *certificates) if part.is_certificate), None)
     if own_certificate and (key_id := own_certificate.identity.key_id):
         with_id = [part for part in created.namesakes if part.identity.key_id == key_id]
-        warnings += tuple(doubled_id_warnings(own_certificate, with_id, *typed_file(session)))
+        if sum(part.is_certificate for part in with_id) > 1:
+            renames = list(session.connection.journal.summary().records_of(RENAME_RECORD))
+            warnings += tuple(doubled_id_warnings(own_certificate, with_id, renames, *typed_file(session)))
     code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code

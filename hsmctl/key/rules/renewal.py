@@ -8,14 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command, OptionValue, join_text
 from hsmctl.base.errors import Conflict, NotFound
 from hsmctl.token.rules.key import Identity, Key, ObjectClass, text
+from hsmctl.token.rules.key_record import key_inputs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.stored_certificate import certified_fingerprint
 
+RENAME_RECORD = "key-renamed"
 _FILE = Blank("FILE")
+_Renames = Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,13 +49,16 @@ def name_for_renewal(part: Key) -> str:
     return text(label) or exact_uris([part])(part)
 
 
-def choose_replacement(key: Key, certificates: Sequence[Key], named: Sequence[Key] | None, der: bytes) -> Replacement:
+def choose_replacement(
+    key: Key, certificates: Sequence[Key], named: Sequence[Key] | None, der: bytes, renames: _Renames
+) -> Replacement:
     """Decide how the certificate `der` takes the place of one of the key's stored `certificates`.
 
     Raises Conflict if there is none to replace, or if there are several and not exactly one is named.
 
     Args:
         named: The certificates that the operator has named; None if only the key was named.
+        renames: The journal's records of the kind `RENAME_RECORD`.
     """
     copies = [certificate for certificate in certificates if certificate.der == der]
     earlier = [certificate for certificate in certificates if certificate.der != der]
@@ -72,12 +79,12 @@ def choose_replacement(key: Key, certificates: Sequence[Key], named: Sequence[Ke
     (old,) = candidates
     key_id = old.identity.key_id
     with_id = [copy for copy in copies if key_id and copy.identity.key_id == key_id]
-    identity = _kept_identity(key, old, with_id)
+    identity = _kept_identity(old, with_id, renames)
     return Replacement(identity=identity, old=old, strays=tuple(copy for copy in with_id if copy.identity != identity))
 
 
 def doubled_id_warnings(
-    new: Key, with_id: Sequence[Key], file: str, options: Mapping[str, OptionValue]
+    new: Key, with_id: Sequence[Key], renames: _Renames, file: str, options: Mapping[str, OptionValue]
 ) -> Iterator[str]:
     """Warn of each other certificate that has the id of a key and of its `new` certificate.
 
@@ -100,17 +107,19 @@ def doubled_id_warnings(
             delete = Command("key delete", exact_uris(with_id)(surplus), cluster=SAME_CLUSTER)
             yield f"{risk}; to keep one, run: " + delete
         else:
-            name = _kept_identity(keys[0], old, [new])
+            name = _kept_identity(old, [new], renames)
             yield f"{risk}; to keep only the new one, as {name}, run: " + _command_for(old, certificates, file, options)
+            # Another tool may have moved the old one aside. keytool gives a key no label, and its alias as the id.
+            if name != new.identity and new.identity.label in (keys[0].identity.label, keys[0].identity.key_id):
+                yield f"if programs know the certificate as {new.title} and not as {old.title}, only delete the old one"
 
 
-def _kept_identity(key: Key, old: Key, copies: Sequence[Key]) -> Identity:
-    """Return the old certificate's name, unless that was moved aside for a copy with the name of the key.
-
-    keytool gives a key no label, and its alias as the id.
-    """
-    names = (key.identity.label, key.identity.key_id)
-    return next((named.identity for named in (old, *copies) if named.identity.label in names), old.identity)
+def _kept_identity(old: Key, copies: Sequence[Key], renames: _Renames) -> Identity:
+    """Return the old certificate's name, unless it was renamed to make room for one of the new one's `copies`."""
+    now = key_inputs(old)
+    own_renames = (record for record in renames if all(record.get(f"to_{name}") == now[name] for name in now))
+    earlier_labels = {record.get("label") for record in own_renames}
+    return next((copy.identity for copy in copies if copy.identity.label.hex() in earlier_labels), old.identity)
 
 
 def _command_for(

@@ -303,7 +303,9 @@ class KeyCertificates(Service):
         """Return how many of these certificates are not stored, under whatever label."""
 
         def count(_: Replica, token: Token) -> int:
-            stored = {key.der for key in KeySearch.for_token(token).find_certificates()}
+            search = KeySearch.for_token(token)
+            search.try_certificates()  # the import is done, so a failed search must not fail the command
+            stored = {key.der for key in search.keys}
             return sum(certificate.template["value"] not in stored for certificate in certificates)
 
         return self.connection.token_opener.read(replicas, seconds, count)
