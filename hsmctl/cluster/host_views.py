@@ -53,13 +53,16 @@ class HostViews(Service):
         return max(self._unblocked(cluster, views), key=lambda view: view.connected, default=None)
 
     def _ask(self, cluster: Cluster, host: str) -> HostView | None:
-        """Raise for a host that does not answer, lacks the cluster's addresses or trusts another CA."""
+        """Raise for a host that does not answer, has the wrong addresses or CA, or cannot use cloudhsm-cli."""
+        from hsmctl.host.io.cli_answers import UnknownFormat  # slow to import
+
         with self.connection.console.open(cluster.cluster_id, host) as console:
             try:
                 return HostView(host, len(console.hsms()))
             except (Unreachable, DeviceError) as error:
-                if is_cut_short(error, has_time_left=seconds_left() > 0):
+                if isinstance(error, UnknownFormat) or is_cut_short(error, has_time_left=seconds_left() > 0):
                     raise
+            console.version(in_terminal=False)  # needs no HSM, so it fails only for a fault of the host
             entry = console.configuration().entry_for(cluster.cluster_id)
             configured = {*entry.addresses} if entry else set()
             # A client learns of the other HSMs from the first that answers, so this one has tried only those it knows.

@@ -20,10 +20,11 @@ from support.model.walk import Setting, walking
 from support.sample_cluster import NOW
 
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.errors import Denied, DeviceError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, DeviceError, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.host.io.cli_answers import UnknownFormat
 from hsmctl.host.rules.client_check import Component, TlsPair
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.host.rules.skipped_hosts import HostDown
@@ -56,7 +57,8 @@ class TrueHost:
     cluster: TrueCluster
     addresses: tuple[str, ...]
     faults: set[str] = field(default_factory=set)
-    """Any of `wrong CA`, `library`, `no library`, `no route`, `one route`, `silent`, and those in `_library_of`."""
+    """Any of `wrong CA`, `library`, `no library`, `no route`, `one route`, `silent`, `broken cli`, `unknown cli`, and
+    those in `_library_of`."""
     library_addresses: tuple[str, ...] | None = None
     """None if the library has those of cloudhsm-cli."""
 
@@ -229,11 +231,28 @@ class _Consoles(ClientHosts):
             console.view.anchors = {"0x01": (_authority("clients").pem, set(console.view.hsms))}
         if not hsm_ids:
             console.hsms = console.users = _connect_to_none
+        if "broken cli" in true_host.faults:
+            console.hsms = console.users = _fail_to_start
+            console.version = _print_no_version
+        if "unknown cli" in true_host.faults:
+            console.hsms = console.users = _answer_strangely
         yield console
 
 
 def _connect_to_none():
     raise Unreachable("cloudhsm-cli", "Failed to initialize hsm1 context: the client cannot reach any HSM")
+
+
+def _fail_to_start():
+    raise Unreachable("cloudhsm-cli", "error while loading shared libraries")
+
+
+def _print_no_version(**_):
+    raise Conflict("cloudhsm-cli --version", "error while loading shared libraries")
+
+
+def _answer_strangely():
+    raise UnknownFormat("cloudhsm-cli", "its answer has an unknown format")
 
 
 class _Clients(MemoryClients):

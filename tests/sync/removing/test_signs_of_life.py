@@ -124,7 +124,7 @@ def test_a_dead_only_hsm_is_not_parked_while_cloudwatch_is_late():
         assert "restores them" not in refused.out + refused.err
 
 
-@pytest.mark.parametrize("fault", ["silent", "wrong CA"])
+@pytest.mark.parametrize("fault", ["silent", "wrong CA", "broken cli", "unknown cli"])
 def test_a_host_that_is_off_or_wrong_stops_no_parking(fault):
     with team_of_orders(size=1) as (team, laptop):
         for host in team.hosts.values():
