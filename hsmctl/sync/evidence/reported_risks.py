@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -19,7 +20,7 @@ from hsmctl.sync.evidence.removal_counts import RemovalCountReader
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts
-from hsmctl.sync.rules.removing.surplus import hsms_ahead, open_surpluses, surplus_observation
+from hsmctl.sync.rules.removing.surplus import departed_surpluses, hsms_ahead, open_surpluses, surplus_observation
 
 
 class ReportedRisks(Service):
@@ -54,10 +55,18 @@ class ReportedRisks(Service):
         if changes := [*changes, *notes]:
             remember(self.connection.history, cluster_id, Memory(observations=tuple(observations)), changes)
 
-    def note_deletion(self, cluster_id: str, hsm_id: str) -> None:
-        """End the surplus of an HSM that hsmctl has deleted: the guard has cleared it, or its loss was accepted."""
+    @contextmanager
+    def deleting(self, cluster_id: str, hsm_id: str) -> Iterator[None]:
+        """End the surplus of the HSM that the `with` block deletes: the guard has cleared it, or its loss was accepted.
+
+        Neither is true of an HSM that somebody else has deleted already.
+        """
         memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())
-        if surplus := open_surpluses(unclosed_problems(memory.observations)).get(hsm_id):
+        surplus = open_surpluses(unclosed_problems(memory.observations)).get(hsm_id)
+        if surplus and departed_surpluses([surplus], self.account.cluster(cluster_id)):
+            surplus = None
+        yield
+        if surplus:
             sightings = {surplus.finding.problem_id: Sighting.DELETED}
             deletion = Observation(at=self.clock.now(), scope=Scope(), sightings=sightings)
             remember(self.connection.history, cluster_id, memory, [deletion])

@@ -94,9 +94,8 @@ class RemovalCheck(Service):
         return replace(playbook, runners={**playbook.runners, action: upgraded})
 
     def _delete(self, run: Run, step: Step, results: StepResults) -> Wait[StepResults]:
-        step_results = yield from run(step, results)
-        self.use(ReportedRisks).note_deletion(results["cluster_id"], StepHsm.of(step.inputs).hsm)
-        return step_results
+        with self.use(ReportedRisks).deleting(results["cluster_id"], StepHsm.of(step.inputs).hsm):
+            return (yield from run(step, results))
 
     def reads_keys(self, cluster: Cluster) -> bool:
         """Return whether the check lists the keys itself, which needs a stored login and a client host."""

@@ -90,6 +90,18 @@ def test_a_loss_that_the_operator_has_accepted_is_not_reported_again():
         assert "may be lost" not in status(scene)
 
 
+def test_a_repair_does_not_end_it_if_somebody_else_has_deleted_the_hsm():
+    def delete_after_creation(kind, fields):
+        if (kind, fields.get("number")) == ("step-done", 2):
+            scene.cloud.start_deletion(scene.cluster.cluster_id, scene.faulty)
+            waits(10 * MINUTE)(scene)
+
+    with playing(*HAS_SURPLUS, is_dead, status) as scene:
+        scene.cloud.after_record = delete_after_creation
+        scene.run(f"{scene.repair_line} {CONFIRM}")
+        assert "A key may be lost" in status(scene)
+
+
 def test_a_listed_key_is_reported_once():
     with playing("plain", alone_has("kek-2"), waits(HOUR), status) as scene:
         scene.run("sync check orders")
