@@ -61,6 +61,7 @@ def with_32_hsms(world):
         ({"hsms": ("a",), "certainty": Certainty.CERTAIN, "clues": INFERRED}, "(no)"),
         ({"hsms": ("a",), "certainty": Certainty.PROBABLE}, "(no)"),
         ({"hsms": ("b",), "certainty": Certainty.CERTAIN, "holders": ("a",)}, "(yes)"),
+        ({"hsms": ("b",), "certainty": Certainty.CERTAIN, "read_holders": ("a",)}, "(yes)"),
         ({"hsms": ("b",), "certainty": Certainty.CERTAIN}, "?"),
         ({"candidates": ("a",)}, "?"),
     ],

@@ -54,7 +54,7 @@ def has_key(finding: SyncFinding, hsm_id: str) -> Span:
         return "no", TextRole.BAD
     if hsm_id in finding.hsms:
         return "(no)", TextRole.WARN
-    if hsm_id in finding.holders:
+    if hsm_id in finding.holders or hsm_id in finding.read_holders:
         return "(yes)", TextRole.MUTED
     return Mark.UNREADABLE.glyph, TextRole.WARN
 

@@ -13,7 +13,7 @@ from support.world import NOW, three_hsms
 from hsmctl.base.errors import Denied, PinRefused
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
-from hsmctl.state.rules.observation import Memory, Observation, Scope, Topic
+from hsmctl.state.rules.observation import Memory, Method, Observation, Scope, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, Clue, ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
@@ -21,6 +21,7 @@ from hsmctl.sync.rules.evidence.host_results import host_results
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, listing_details
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
 from hsmctl.sync.rules.evidence.problem_findings import merge_with_earlier_checks
+from hsmctl.sync.rules.removing.listed_copies import is_at_risk
 
 MINUTE = timedelta(minutes=1)
 USER = HsmUser(name="ops", role="crypto-user", locked="false", coverage="full")
@@ -131,6 +132,28 @@ def test_only_a_user_who_was_merely_listed_again_keeps_the_hsm_of_an_earlier_che
     report = judge(evidence)
     (finding,) = report.findings
     assert continued([replace(finding, **changes)], found(replace(finding, hsms=("hsm-2",)))).hsms == hsms
+
+
+def continued_after_reading(read_at, **changes):
+    """A reading has found the key on the first two HSMs only; then a check lists it, and knows no holder."""
+    first, second, third = (hsm.hsm_id for hsm in three_hsms().hsms)
+    (finding,) = judge(MISSING_KEY).findings
+    reading = found(replace(finding, hsms=(third,), holders=(first, second)), at=read_at)
+    reading = replace(reading, scope=replace(reading.scope, method=Method.READING))
+    return reading, continued([replace(finding, **changes)], reading)
+
+
+def test_an_old_reading_does_not_let_a_deletion_pass_after_a_new_listing():
+    first, second, third = (hsm.hsm_id for hsm in three_hsms().hsms)
+    reading, finding = continued_after_reading(NOW - timedelta(days=30))
+    (problem,) = unclosed_problems([reading, found(finding)])
+    assert is_at_risk(problem, leaving=[first], staying=[second, third], now=NOW)
+
+
+def test_the_holders_of_a_reading_are_shown_unless_a_later_check_suspects_them():
+    first, second, _ = (hsm.hsm_id for hsm in three_hsms().hsms)
+    _, finding = continued_after_reading(NOW - MINUTE, hsms=(second,))
+    assert finding.read_holders == (first,)
 
 
 @pytest.mark.parametrize(

@@ -78,7 +78,7 @@ def test_a_finding_is_stored_and_read_under_the_released_names():
 
 
 def test_every_field_of_a_finding_is_stored():
-    in_stored_finding = {"holders", "whose"}
+    in_stored_finding = {"holders", "read_holders", "whose"}  # `read_holders` are the `holders` of the stored reading
     assert {field.name for field in fields(SyncFinding)} - {*to_details(FINDING)} == in_stored_finding
 
 

@@ -229,6 +229,8 @@ class SyncFinding:
     """Other HSMs that may have the problem."""
     holders: tuple[str, ...] = ()
     """The HSMs known to have the key or user, because recent CloudWatch counts show that only others lack it."""
+    read_holders: tuple[str, ...] = ()
+    """The HSMs on which an earlier reading found the key. They are only shown: a deletion must not rely on them."""
     certainty: Certainty = Certainty.UNKNOWN
     since: datetime | None = None
     """The earliest time at which the problem is known to have existed."""

@@ -215,7 +215,6 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
         if reading.cause != MISSING or not {*finding.hsms} <= {*present_ids}:
             return finding
         reading = replace(reading, hsms=present_ids, says=f"is missing on {some_hsms(present_ids)}")
-    holders = {*finding.holders} | ({*problem.reading.holders} - {*finding.hsms})
     says = f"{reading.says} (read at {format_minute(problem.read_in.at)})"
     return replace(
         finding,
@@ -223,7 +222,7 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
         headline=f"Key {short_label(finding.name)} {says}",
         hsms=reading.hsms,
         candidates=(),
-        holders=tuple(hsm_id for hsm_id in _hsm_ids(cluster) if hsm_id in holders and hsm_id not in reading.hsms),
+        read_holders=tuple(hsm_id for hsm_id in problem.reading.holders if hsm_id not in finding.hsms),
         certainty=reading.certainty,
         clues=(*finding.clues[:1], Clue("Each HSM was read", f"The key {says}.", ClueSource.CLI)),
     )
