@@ -189,7 +189,7 @@ def _confirm(terminal):
 
 
 def _arrives_at(terminal, name, hsms):
-    terminal.sees("HSMs active|STOPPED", seconds=_BRING_UP_SECONDS)
+    terminal.sees("HSMs active|FAILED", seconds=_BRING_UP_SECONDS)
     screen = terminal.sees(f"› {name} ")  # the first sight can be of a screen that is only half drawn
     assert f"✓ {hsms} HSMs active" in screen, screen
     assert "×" not in screen, screen
