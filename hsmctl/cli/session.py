@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, TextIO, TypeVar
 
 from hsmctl.base.cluster_names import ClusterNames
@@ -335,10 +335,14 @@ class Session:
         return None
 
     def open_connection(self, settings: Settings) -> Connection:
-        """Return a new connection for these settings, which prompts through this session."""
-        if self.connect is not None:
-            return self.connect(settings, self.ask)
-        return Connection(settings, self.ask)
+        """Return a new connection for these settings, which prompts through this session.
+
+        In the lab, the admin's password is not asked for where the lab knows it.
+        """
+        connection = (self.connect or Connection)(settings, self.ask)
+        if connection.context.conveniences.own_secrets and connection.logins.known_password is None:
+            connection.logins.known_password = partial(_lab_admin_password, connection)
+        return connection
 
     def ask(self, prompt: Prompt) -> Secret:
         """Prompt for a secret, or read a key's passphrase from the file that --passphrase-file names.
@@ -397,3 +401,11 @@ class Session:
                 if not connection.logins.find(replica).is_stored:
                     keys[connection.logins.find(replica).prompt_name] = f"tokens.{replica.name}.password"
         return keys
+
+
+def _lab_admin_password(connection: Connection, cluster_id: str, user: str) -> Source | None:
+    """Return the lab's file with the admin's password of this cluster; None for other users, or if there is none."""
+    from hsmctl.host.rules.user import ADMIN_NAME
+    from hsmctl.password.lab_passwords import LabPasswords
+
+    return connection.use(LabPasswords).source(cluster_id, user) if user == ADMIN_NAME else None

@@ -49,15 +49,12 @@ def write_context(lab: LabFolder, configuration: LabConfiguration, hosts: Sequen
         values["closed_groups"] = True
     if configuration.options.key_changes:
         values["workload"] = True
-    other_users = _extra_crypto_users(configuration)
-    if lab.secret("admin").exists():  # whoever activates a cluster by hand keeps that password elsewhere
-        other_users = ("admin", *other_users)
     lines = [
         "# Written by the lab each time it starts.",
         *_toml_table("[context.lab]", values),
         f'password = {{ file = "secrets/{CRYPTO_USER}" }}',
-        *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in other_users),
-        *_admin_settings(lab),
+        *(f'passwords.{user} = {{ file = "secrets/{user}" }}' for user in _extra_crypto_users(configuration)),
+        *_admin_settings(lab, HARDENED_ADMINS),
         "",
         *_toml_table("[context.lab.subnets]", configuration.subnets),
     ]
@@ -89,7 +86,7 @@ def ordinary_context(lab: LabFolder, configuration: LabConfiguration, name: str)
         *_toml_table(f"[context.{name}]", values),
         f"password = {{ file = {_toml_value(str(lab.secret(CRYPTO_USER)))} }}",
         *(f"passwords.{user} = {{ file = {_toml_value(str(lab.secret(user)))} }}" for user in other_users),
-        *_admin_settings(lab),
+        *_admin_settings(lab, HARDENED_ADMINS[1:]),
         "",
         *_toml_table(f"[context.{name}.subnets]", configuration.subnets),
     ]
@@ -136,12 +133,19 @@ def is_hardened(lab: LabFolder) -> bool:
     return admin_key_file(lab, HARDENED_ADMINS[-1]).exists()
 
 
-def _admin_settings(lab: LabFolder) -> list[str]:
-    """Return the TOML lines for the admins' keys and the further admins' passwords; none unless the lab is hardened."""
+def _admin_settings(lab: LabFolder, admins_without_password: Sequence[str]) -> list[str]:
+    """Return the TOML lines that name the admins' key and password files; none unless the lab is hardened.
+
+    Args:
+        admins_without_password: The admins whose password file the context does not name yet.
+    """
     if not is_hardened(lab):
         return []
     return [
-        *(f"passwords.{admin} = {{ file = {_toml_value(str(lab.secret(admin)))} }}" for admin in HARDENED_ADMINS[1:]),
+        *(
+            f"passwords.{admin} = {{ file = {_toml_value(str(lab.secret(admin)))} }}"
+            for admin in admins_without_password
+        ),
         *(f"admin_keys.{admin} = {_toml_value(str(admin_key_file(lab, admin)))}" for admin in HARDENED_ADMINS),
     ]
 

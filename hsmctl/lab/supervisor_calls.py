@@ -112,7 +112,6 @@ class SupervisorCalls:
         passwords = {user: self._password(user) for user in (CRYPTO_USER, *self._workload.users)}
         self._fleet.activate(cluster_id, self._password("admin"), passwords)
         self._service.activate(cluster_id)
-        self._write_context()
         return {}
 
     def _seed(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -147,13 +146,9 @@ class SupervisorCalls:
         """Give a cluster MFA, quorums and mutual TLS, and add the admins' keys to the settings of `--lab`."""
         hsms = [hsm for hsm in self._fleet.hsms() if hsm.place.cluster_id == request["cluster_id"]]
         harden(self._lab, hsms, self._clients, self._password)
-        self._write_context()
-        return {}
-
-    def _write_context(self) -> None:
-        """Write the settings of `--lab` again, because an admin has got a password or a key."""
         if configuration := LabConfiguration.read(self._lab):
             write_context(self._lab, configuration, self._clients)
+        return {}
 
     def _slow_down(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         """Store the factor of the delays, and rewrite the credential helper and the SSH configuration for it."""

@@ -28,19 +28,3 @@ def test_only_the_demo_has_the_password_of_the_second_application(tmp_path, opti
 
     assert ("batch_cu" in own.passwords) is has_password
     assert ("batch_cu" in ordinary.passwords) is has_password
-
-
-@pytest.mark.parametrize("has_file", [True, False])
-def test_the_admins_password_is_known_once_the_lab_has_made_it(tmp_path, has_file):
-    lab = LabFolder(tmp_path)
-    configuration, reservation = create_configuration(
-        Options(hsms=1, zones=1, hsm_type="hsm2m.medium", delay=0, seed_keys=0)
-    )
-    reservation.close()
-    if has_file:
-        lab.secret("admin").parent.mkdir(exist_ok=True)
-        lab.secret("admin").touch()
-
-    write_context(lab, configuration, client_hosts(lab, configuration.network_plan))
-
-    assert ("admin" in read(lab.context)["lab"].passwords) is has_file

@@ -28,7 +28,7 @@ class LabSession(ContextSession):
         connection.logins.known_password = self._known_password
 
     def _known_password(self, cluster_id: str, user: str) -> Source | None:
-        from hsmctl.lab_client.lab_passwords import LabPasswords
+        from hsmctl.password.lab_passwords import LabPasswords
 
         return self.connection.use(LabPasswords).source(cluster_id, user)
 

@@ -6,7 +6,6 @@ import io
 import json
 from collections.abc import Callable, Iterator
 from contextlib import redirect_stderr, redirect_stdout
-from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -189,9 +188,8 @@ def test_an_outdated_client_configuration_is_found_before_any_change(lab: RealLa
 
 def test_a_wrong_password_costs_one_attempt(lab: RealLab) -> None:
     wrong = {"password of alice": "no such password"}
-    settings = replace(lab.hsmctl.settings, context=replace(lab.hsmctl.context, passwords={}))
     for _ in range(2):
-        connection = Connection(settings, lambda prompt: Secret(wrong.get(prompt, "no such password")))
+        connection = Connection(lab.hsmctl.settings, lambda prompt: Secret(wrong.get(prompt, "no such password")))
         plan = connection.use(UserAccounts).plan_password(lab.live.cluster(), lab.way, "alice")
         with pytest.raises(Denied):
             list(connection.operations.apply(plan, playbook_of(connection, "user")))
