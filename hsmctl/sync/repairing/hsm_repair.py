@@ -580,7 +580,7 @@ def _check_fault(guard: RepairGuard) -> Precondition:
         holds=False,
         fix=Command("sync check", cluster=cluster_id),
     )
-    if faulty.has_failed or (faulty.certainly_lacks_keys and guard.is_current):
+    if faulty.has_failed or (faulty.certainly_lacks_keys and guard.has_fresh_evidence):
         return replace(check, holds=True, why=f"it {faulty.fault}")
     if guard.evidence.connected is not None and not guard.evidence.reaches_all:
         probe = Command("net probe", cluster=cluster_id, options={"--client": guard.evidence.host})

@@ -132,8 +132,11 @@ class RepairGuard:
         return self.risks.may_settle
 
     @property
-    def is_current(self) -> bool:
-        """Whether this search has listed keys or seen the HSM count fewer, so that its stored fault is no old news."""
+    def has_fresh_evidence(self) -> bool:
+        """Whether this search has listed the keys again, or has seen the HSM count fewer keys than the others.
+
+        Otherwise only an earlier check says that it lacks a key, which AWS may have copied since.
+        """
         return self.evidence.keys is not None or self.leaving.totals.is_behind
 
     @property
@@ -172,7 +175,7 @@ class RepairGuard:
         that it lacked itself, so that it is not kept for another's fault.
         """
         problems = self.faulty.lacked_keys if terms.fault is HsmFault.FAILED else self._situation.problems
-        uneven = uneven_copies(problems, self.evidence, leaving=1)
+        uneven = uneven_copies(problems, self.evidence, leaving=1)  # a repair deletes one HSM
         missing = (problem for problem in uneven if problem.finding.key and problem.finding.is_partial)
         return [problem for problem in missing if not problem.finding.is_new]
 
