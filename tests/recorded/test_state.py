@@ -86,7 +86,14 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
     observations = recall(history, hold["cluster"], datetime.now(UTC)).observations
     reading = certificate_readings(observations)[CertificateKind.INTEGRATION, "app1"]
     assert [certificate.subject for certificate in reading.certificates] == ["CN=www.example.com"]
-    assert reading.as_observation().details in [observation.details for observation in observations]
+    rewritten = json.loads(json.dumps(reading.as_observation().details))
+    (as_stored,) = [
+        observation.details for observation in observations if observation.details.keys() == rewritten.keys()
+    ]
+    for name, details in as_stored.items():
+        for certificate in rewritten[name]["certificates"]:
+            del certificate["has_key"]  # the one member that was added later
+        assert rewritten[name] == details
 
 
 @pytest.mark.parametrize("stored", stored_since("0.6.0"), indirect=True, ids=lambda path: path.name)
