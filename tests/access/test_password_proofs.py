@@ -148,8 +148,9 @@ def test_the_ui_says_what_was_not_tested(operator, scene, says):
     operator.play(scene)
     operation = operator.operation
     notices = []
-    app = SimpleNamespace(notify=lambda text, **_: notices.append(text))
-    _notify_result(app, RunningChange(plan=operation.plan, began=operation.started_at, results=operation.found))
+    app = SimpleNamespace(notify=lambda text, title, **_: notices.append(f"{title}\n{text}"))
+    at = operation.started_at
+    _notify_result(app, RunningChange(plan=operation.plan, began=at, ended=at, results=operation.found))
     assert says in notices[0]
 
 

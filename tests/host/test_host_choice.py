@@ -100,7 +100,9 @@ def test_the_host_stays_a_problem_until_it_connects(world, look):
 def test_what_client_check_has_found_is_not_stored_twice(world):
     run(world, "client check app1")
     run(world, "user list")
-    assert CUT_OFF not in run(world, "status --no-reach -o json").out
+    (cluster,) = run(world, "status --no-reach -o json").document["data"]["clusters"]
+    about_connection = [finding for finding in cluster["findings"] if "HSM is disconnected" in finding["says"]]
+    assert [finding["severity"] for finding in about_connection] == ["critical"]
 
 
 def test_a_blocked_path_is_the_only_problem_of_its_host(world):

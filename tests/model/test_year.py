@@ -28,17 +28,17 @@ def test_in_a_few_crowded_days_nothing_goes_wrong(seed):
 
 def host_is_excused(year, patch):
     patch(sync_findings, "is_excused", lambda finding, found_in, *_: found_in.is_received)
-    patch(observed, "_cut_off_hosts", lambda *_: ())
+    patch(observed, "failed_hosts", lambda *_: ())
     year.happen(partial(year.faults_begin, faults.wrong_ca, cluster=year.team.billing), (5, 36))
 
 
 def typing_error_is_shared(year, patch):
-    patch(shared_history, "for_team", lambda observation, _: observation)
+    patch(shared_history, "for_team", lambda observation, _, is_new: observation)
     year.happen(partial(year.colleague_checks, "a typing error", "sync check orders"), ())
 
 
 def any_local_closes_local(year, patch):
-    patch(shared_history, "for_team", lambda observation, _: observation)
+    patch(shared_history, "for_team", lambda observation, _, is_new: observation)
     patch(open_problems, "may_close", lambda *_: True)
     year.faults_begin(faults.broken_local)
     year.check_clients()

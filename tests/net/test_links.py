@@ -258,10 +258,11 @@ def test_another_fault_of_the_path_does_not_hide_a_lost_backup(tmp_path):
 
 def test_a_lost_link_has_an_alert_under_its_own_name():
     lost = Problem(topic=StatusTopic.REACH, severity=StatusSeverity.WARNING, cause=Cause.LINK_DOWN, brief="", says="")
-    for problem, name in ((lost, "CloudHsmLinkDown"), (replace(lost, cause=Cause.PATH), "CloudHsmClientBlocked")):
+    blocked = replace(lost, cause=Cause.PATH)
+    for problem, name, cause in ((lost, "CloudHsmLinkDown", "link-down"), (blocked, "CloudHsmClientBlocked", "")):
         (alert,) = [alert for alert in FINDING_ALERTS if alert.matches(problem)]
         assert alert.name == name
-        assert 'topic="reach",cause=~"link-down"' in alert.expression(StatusSeverity.WARNING)
+        assert f'topic="reach",severity="warning",cause="{cause}"' in alert.expression(StatusSeverity.WARNING)
 
 
 @pytest.mark.parametrize(("size", "keys"), [((120, 40), ()), ((80, 24), ("d", "end"))])

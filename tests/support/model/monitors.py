@@ -82,8 +82,16 @@ def read_all_monitors(machine):
     findings = [(cluster["cluster_id"], finding) for cluster in data["clusters"] for finding in cluster["findings"]]
     parts = {(cluster_id, finding["says"]) for cluster_id, finding in findings if finding["part_of"] is not None}
     in_status = {line for line in lines if line in in_ui or (line.cluster_id, line.says) not in pending | parts}
+    in_ui = set(map(_without_words_of_change, in_ui))
+    in_status = set(map(_without_words_of_change, in_status))
     assert in_ui == in_status, f"the UI and status disagree: UI {in_ui - in_status}, status {in_status - in_ui}"
     return lines
+
+
+def _without_words_of_change(line):
+    """The UI calls an open operation stopped or failed, and scripts still read "interrupted". Both name its id."""
+    is_open_operation = line.topic == "operation" and line.about and line.about in line.says
+    return line._replace(says="") if is_open_operation else line
 
 
 def _severity_in_status(problem):
