@@ -339,7 +339,9 @@ def test_repeated_checks_do_not_add_up_and_a_newer_format_is_refused(office):
 
 
 @st.composite
-def looks(draw):
+def looks(draw, has_readings):
+    """A reading is kept only for keys, which need a sighting."""
+    methods = [method for method in Method if has_readings or method is not Method.READING]
     subjects = st.sampled_from([keys_of("ann"), keys_of("bob")])
     problem_ids = st.sampled_from("ab")
     finding = st.builds(
@@ -351,17 +353,18 @@ def looks(draw):
         key=st.sampled_from([None, SeenKey(label="kek")]),
         is_partial=st.booleans(),
         is_new=st.booleans(),
+        needs_sighting=st.just(True) if has_readings else st.booleans(),
     )
     return Observation(
         at=NOW,
-        scope=Scope(method=draw(st.sampled_from(Method)), subjects=draw(st.frozensets(subjects))),
+        scope=Scope(method=draw(st.sampled_from(methods)), subjects=draw(st.frozensets(subjects))),
         findings=tuple(draw(st.lists(finding, max_size=1))),
         sightings=draw(st.dictionaries(problem_ids, st.sampled_from(Sighting), max_size=1)),
     )
 
 
-@settings(max_examples=40, phases=[Phase.generate])
-@given(st.lists(looks(), min_size=4, max_size=12))
+@settings(max_examples=80, phases=[Phase.generate])
+@given(st.booleans().flatmap(lambda has_readings: st.lists(looks(has_readings), min_size=4, max_size=12)))
 def test_what_is_dropped_changes_no_answer(drawn):
     def answer(observations):
         problems = open_problems(observations, three_hsms(), NOW)

@@ -165,7 +165,12 @@ def _problem_when_not_found(problem: OpenProblem, observation: Observation) -> O
         return None
     if sighting is Sighting.NO_DELETION:
         problem = replace(problem, lost_in=problem.lost_in or observation)
-    return replace(problem, finding=replace(finding, is_new=False), vanished_in=problem.vanished_in or observation)
+    return replace(
+        problem,
+        finding=replace(finding, is_new=False),
+        reading=problem.reading and replace(problem.reading, is_new=False),
+        vanished_in=problem.vanished_in or observation,
+    )
 
 
 def _judge_standing(problem: OpenProblem, hsm_ids: set[str], now: datetime) -> ProblemStanding:
@@ -213,19 +218,22 @@ def compact(memory: Memory) -> Memory:
     for observation in observations:
         problem_ids = problem_ids_by_source[id(observation)]
         findings = tuple(
-            replace(finding, is_new=False) if finding.problem_id in vanished_ids else finding
+            replace(finding, is_new=False) if finding.problem_id in vanished_ids & problem_ids else finding
             for finding in observation.findings
             if finding.problem_id in problem_ids
             or positions_by_problem.get(finding.problem_id, observation.position) < observation.position
         )
+        # A finding outweighs a sighting of the same problem, which must not come to count once the finding is dropped.
+        found_ids = {finding.problem_id for finding in observation.findings}
+        sightings = {name: seen for name, seen in observation.sightings.items() if name not in found_ids}
         has_last_counts = any(name.startswith(LAST_COUNTS) for name in observation.details)
         never_expires = problem_ids or observation.key_count or has_last_counts or has_certificates(observation)
         if newest[_replacement_key(observation)] is observation and (
             never_expires or now - observation.at <= _RETENTION
         ):
-            kept_observations.append(replace(observation, findings=findings))
+            kept_observations.append(replace(observation, findings=findings, sightings=sightings))
         elif problem_ids:
-            kept_observations.append(replace(observation, findings=findings, details={}))
+            kept_observations.append(replace(observation, findings=findings, sightings=sightings, details={}))
     check_times = frozenset(
         check_time for check_time in memory.check_times if now - check_time <= RECENT + timedelta(hours=1)
     )

@@ -104,7 +104,10 @@ def step_for_unknown_host(host: str, facts: Facts) -> Fix:
     if machine := next((problem.finding.machine for problem in problems if problem.finding.machine), ""):
         says = f"check the client on {machine} itself; unless it is found again, this ends after a day"
         return Fix(says=f"{says}. If that machine is gone, dismiss it", command=dismissal(facts, OTHER_MACHINES))
-    if not facts.clients and all(problem.standing is not ProblemStanding.OLD for problem in problems):
+    is_watched_elsewhere = any(
+        problem.finding.context and problem.standing is not ProblemStanding.OLD for problem in problems
+    )
+    if not facts.clients and is_watched_elsewhere:
         check = Command("client check", host, cluster=facts.cluster.cluster_id)
         return Fix(says=f"this context has no client hosts; check {host} from a machine that has it", command=check)
     dismiss = Command("sync dismiss", host, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
