@@ -29,6 +29,7 @@ from hsmctl.app.plans import _PLAYBOOKS, playbook_of
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.change.rules.operation import operations
+from hsmctl.password.lab_passwords import LabPasswords
 from hsmctl.posture.authors import ChangeAuthors
 from hsmctl.screens.state.content.events import read_events
 from hsmctl.screens.state.facts.cluster_progress import read_progress
@@ -247,6 +248,7 @@ def test_every_reader_of_the_journal_reads_every_kind_of_operation(records, tmp_
     assert read_events(connection, CLUSTER, NOW - timedelta(days=1), NOW + timedelta(days=1), 10).happenings
     assert read_progress(connection, CLUSTER, ())
     assert connection.use(Quorums)._recorded_values(CLUSTER) == []
+    assert connection.use(LabPasswords)._last_place(CLUSTER, "nobody") is None
     assert list(connection.use(ChangeAuthors)._journal_events(NOW - timedelta(days=1), NOW + timedelta(days=1)))
     assert len(log_records(journal)) == len(journal)
     unread = [text for line, text in reading_lines().items() if line not in read_from]

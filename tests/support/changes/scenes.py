@@ -112,6 +112,7 @@ def _files() -> dict[str, bytes]:
         "rsa.pem": private_key(),
         "ca-key.pem": ca_key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
         "ca-cert.pem": certificates.root("Example", NOW, ca_key).pem.encode(),
+        "renewed.pem": certificates.root("Example", NOW + timedelta(hours=1), ca_key).pem.encode(),
         "anchor.pem": _clients_ca().pem.encode(),
         "partner.pem": _partner().encode(),
     }
@@ -463,6 +464,7 @@ ON_ALPHA = "key generate aes --label data --extractable --on alpha"
 ON_BETA = "key generate aes --label data --on beta"
 IMPORT_INTO_KMS = "kms key import --from data --expires never --alias data --on alpha"
 APPLY = "integration apply web --host app1 --server-name a.test --generate ec --self-signed --product nginx --on alpha"
+WITH_CERTIFICATE = ("key import ca-key.pem --label ca --on alpha", "key cert import ca-cert.pem --key ca --on alpha")
 COPY = "key copy data --from alpha --to beta"
 ENFORCE = f"mtls enforce {END}"
 MOVE_PASSWORD = f"user change-password ann --sink secretsmanager:hsm/ann {END}"
@@ -641,6 +643,8 @@ READING_SCENES = (
     Scene(f"backup drill {END}", world=restoring),
     Scene("recovery clean --dry-run", (lost_restore_test,), restoring),
     Scene("key import aes.bin --kind aes --label new --on alpha", world=real),
+    Scene("key cert import renewed.pem --key ca --replace --on alpha", WITH_CERTIFICATE, real),
+    Scene("key cert import renewed.pem --key ca --label second --on alpha", WITH_CERTIFICATE, real),
     Scene("key enable data --dry-run", ("key disable data",)),
     Scene(f"{DELETE_KEY} --now test --dry-run"),
     Scene("kms key list", (ON_ALPHA, IMPORT_INTO_KMS), real_with_kms),
