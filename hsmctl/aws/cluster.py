@@ -13,11 +13,13 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import ip_address
 
-from hsmctl.aws.iam_policy import DRILL_TAG
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, ExitCode, NotFound
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState, OpenScale
+
+DRILL_TAG = "hsmctl:drill"
+"""The tag of the temporary cluster of `backup drill`."""
 
 
 class ClusterState(OpenScale):

@@ -16,11 +16,9 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from hsmctl.aws.cluster import DRILL_TAG
 from hsmctl.aws.metrics import OWN_NAMESPACE
 from hsmctl.base.state_url import StateUrl
-
-DRILL_TAG = "hsmctl:drill"
-"""The tag of the temporary cluster of `backup drill`."""
 
 
 class PolicyRole(StrEnum):

@@ -11,12 +11,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import shorten
 
 T = TypeVar("T")
 _SHORTEST = 13
 """The minimum length of a shortened id: `cluste…4d5e6f`."""
 _GAP = "  "
+_NARROW_SYMBOLS = frozenset(mark.glyph for mark in Mark)
 USUAL_WIDTH = 100
 """Width of running text without a terminal."""
 
@@ -71,9 +73,9 @@ def display_width(text: str) -> int:
 
     East Asian characters and emoji take two columns, and combining characters none.
     """
-    if text.isascii():
+    if text.isascii() or all(character.isascii() for character in set(text) - _NARROW_SYMBOLS):
         return len(text)
-    from wcwidth import width
+    from wcwidth import width  # slow to import
 
     return width(text, control_codes="ignore")
 

@@ -50,6 +50,16 @@ def test_simple_commands_import_no_large_library(arguments: list[str], environ: 
     assert run.stdout.splitlines()[-1] == "LOADED"
 
 
+@pytest.mark.parametrize("module", ["hsmctl.change", "hsmctl.aws.iam_policy", "wcwidth"])
+def test_cluster_list_loads_nothing_for_changes_policies_or_wide_characters(
+    module: str, environ: dict[str, str]
+) -> None:
+    code = "import sys, hsmctl.cluster.commands.cluster; from hsmctl.cli.table import display_width; "
+    code += f"display_width('✓ orders'); print({module!r} in sys.modules)"
+    run = subprocess.run([sys.executable, "-c", code], env=environ, capture_output=True, text=True, check=True)
+    assert run.stdout == "False\n"
+
+
 def test_version_does_not_import_click(environ: dict[str, str]) -> None:
     code = "import sys; from hsmctl.__main__ import main; sys.argv = ['hsmctl', '--version']; main(); "
     code += "print('click' in sys.modules)"

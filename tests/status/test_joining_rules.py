@@ -8,8 +8,7 @@ from support.state.remembered import found, memory_of, said, verdict_only
 from support.sync.counts import lasting
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
-from hsmctl.aws.cluster import Backup, BackupState, ClusterState, HsmState
-from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, ClusterState, HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hsmctl.aws.iam_policy import DRILL_TAG, PolicyRole, PolicyScope
+from hsmctl.aws.cluster import DRILL_TAG
+from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 
 
 def policy_warnings(role: PolicyRole, scope: PolicyScope) -> Iterator[str]:

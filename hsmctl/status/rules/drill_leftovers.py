@@ -10,8 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
-from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.shared_inputs import StepDrill

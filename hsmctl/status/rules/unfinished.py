@@ -15,8 +15,7 @@ from datetime import datetime
 from decimal import Decimal
 from enum import StrEnum
 
-from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.aws.cluster import DRILL_TAG, Cluster, ClusterState
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fix import Fix

@@ -20,8 +20,7 @@ from support.net.network_world import SnapshotNetwork
 from support.state.memory_history import MemoryHistory
 from support.world import CLUSTER, NOW, MemoryJournal, World, aes, customer_ca, hsm, made_keys, three_hsms
 
-from hsmctl.aws.cluster import Backup, BackupState, Certificates, Cluster, Hsm, HsmState
-from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, Certificates, Cluster, Hsm, HsmState
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.loader import read

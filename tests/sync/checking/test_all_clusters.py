@@ -10,8 +10,7 @@ from support.host.memory_clients import MemoryCluster, MemoryConsole, MemoryCons
 from support.status.scheduled_world import KEYS, ScheduledWorld
 from support.world import CLUSTER
 
-from hsmctl.aws.cluster import ClusterState
-from hsmctl.aws.iam_policy import DRILL_TAG
+from hsmctl.aws.cluster import DRILL_TAG, ClusterState
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.progress import PROGRESS
 from hsmctl.base.secret import Secret, Source, SourceKind
