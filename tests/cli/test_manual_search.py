@@ -1,0 +1,63 @@
+"""`hsmctl help WORDS` finds the task for what a worried operator types."""
+
+import pytest
+from support.command_run import hsmctl
+from support.world import World
+
+from hsmctl.app.manual_search import search_manual
+from hsmctl.base.errors import ExitCode
+
+TASKS = {
+    "users: Unlock a user": ["locked", "user locked out", "wrong password"],
+    "users: Manage an application's password": ["leaked password"],
+    "hardening: An admin forgot the password": ["forgotten admin password"],
+    "hardening: A key file is lost": ["lost mfa"],
+    "recovery: Restore in another region": ["another region", "region down"],
+    "recovery: Get a deleted or lost key back": ["I accidentally deleted a key", "recover key"],
+    "recovery: Capacity": ["cluster full"],
+    "troubleshooting: Debug output and crash reports": ["debug", "verbose", "crashed"],
+    "monitoring: Stop an alarm": ["silence", "mute alert", "false alarm"],
+    "monitoring: If the cluster's certificate or CA expires": ["CA expiry"],
+    "monitoring: If a job exits with 6": ["exit code 6"],
+    "sync: If a key is missing": ["key disappeared", "out of sync"],
+    "clusters: Replace a failed HSM": ["hsm down", "dead HSM", "why is my HSM unhealthy?"],
+    "net: Find what blocks a client": ["connection refused"],
+    "client-hosts: Check and configure a client": ["can't connect"],
+    "hsm-deletion: If the deletion is refused": ["last copy"],
+    "changes: Resume an interrupted change": ["stuck"],
+    "keys: Rotate, change and delete": ["compromised key"],
+    "key-tasks: Renewing a certificate": ["renew cert"],
+    "runbook: CloudHsmBackupOld": ["old backup"],
+    "permissions: IAM permissions": ["access denied"],
+    "client-hosts: SSH": ["ssh", "bastion"],
+    "limits: Timeouts": ["hangs", "slow"],
+    "team: If S3 fails": ["s3 down"],
+    "installation: Remove": ["uninstall"],
+}
+
+
+def found(typed):
+    return [f"{match.page}: {match.heading}" for match in search_manual(typed.split())]
+
+
+@pytest.mark.parametrize(("typed", "task"), [(typed, task) for task, phrases in TASKS.items() for typed in phrases])
+def test_the_task_comes_first(typed, task):
+    assert hsmctl(World(), "help", *typed.split()).out.splitlines()[0] == task
+
+
+@pytest.mark.parametrize("word", ["firewall", "cron", "quorum", "upgrade"])
+def test_a_heading_comes_before_a_mention(word):
+    assert word in found(word)[0].partition(":")[2].lower()
+
+
+def test_one_unknown_word_spoils_no_question():
+    assert found("aargh user locked")[0] == "users: Unlock a user"
+
+
+def test_words_that_share_no_section_still_find_something():
+    assert "client-hosts: SSH" in found("bastion uninstall")
+
+
+@pytest.mark.parametrize("typed", ["aargh", "aargh user", "how do I"])
+def test_words_that_the_manual_lacks_are_a_usage_error(typed):
+    assert hsmctl(World(), "help", *typed.split()).code == ExitCode.USAGE
