@@ -15,6 +15,7 @@ from support.world import NOW, World
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.json_encoding import json_text, json_value
+from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.text_format import age, instant, pluralize, shorten
 from hsmctl.cli.output import Format
@@ -142,3 +143,8 @@ def test_a_document_is_written_as_it_is_encoded_also_where_its_parts_repeat() ->
     other = MonitoringResult(level=NagiosState.OK, says="", figures={}, cases=(part, replace(part, says="x"), part))
     document = {"first": part, 2: [other, (), b"\x00\xff", Format.JSON, datetime(2026, 1, 2, tzinfo=UTC)]}
     assert json_text(document) == json.dumps(json_value(document), indent=2)
+
+
+@pytest.mark.parametrize("mark", Mark)
+def test_a_mark_has_the_same_width_beside_wide_characters(mark: Mark) -> None:
+    assert display_width(f"{mark.glyph}鍵") == display_width(mark.glyph) + 2

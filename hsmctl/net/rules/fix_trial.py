@@ -1,6 +1,8 @@
 """Tries each fix on a copy of the snapshot, and withholds it unless it helps and harms nobody else.
 
-Every network fix passes `withhold_unsafe_fixes` before it is shown, so a rule need only propose one.
+Every network fix passes `withhold_unsafe_fixes` before it is shown, so a rule need only propose one. No
+fix may take another network's route, a narrower denial or a firewall's inspection, delete a blackhole route of a
+transit gateway, or prevent a failover.
 """
 
 from __future__ import annotations

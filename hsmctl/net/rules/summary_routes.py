@@ -1,6 +1,9 @@
 """Decides whether the route by which a reply leaves AWS is meant for the client.
 
 A site may announce a summary such as 10.0.0.0/8, which also catches the replies to every network that lacks a route.
+So the client is also looked for in the transit gateway's other route tables, its peered gateways, and the account's
+unattached VPCs in the region. The path is unknown if another link has a narrower route for the client, or if a VPN
+that is down names it in a static route or as its customer network.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 DescribeClusters does not say when an HSM was created. The roster and hsmctl's journal may know. A machine that knows
 nothing asks AWS, which costs requests: CloudTrail has the HSMs that somebody has ordered, and the audit logs and the
-metrics show that AWS has replaced one.
+metrics show that AWS has replaced one. Finding a new audit log needs `logs:DescribeLogStreams`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 Each leaves that HSM's count one above the others', which is no last copy. A deletion counts only if a check had listed
 that very key or user on the HSM, the audit log of a working HSM shows it, and the HSM's count has not dropped for it.
+No deletion counts while another listed key is gone without a logged deletion.
 """
 
 from __future__ import annotations
