@@ -22,7 +22,7 @@ from hsmctl.key.io import signing_key_file
 from hsmctl.lab_client.io import lab_program
 from hsmctl.token.io import agent_channel
 
-pytest_plugins = ["slow.plugin", "support.suite.selection", "support.suite.time_limit"]
+pytest_plugins = ["slow.release", "slow.plugin", "support.suite.selection", "support.suite.time_limit"]
 
 settings.register_profile("random", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
 settings.register_profile("hsmctl", settings.get_profile("random"), derandomize=True, database=None)

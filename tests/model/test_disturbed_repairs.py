@@ -9,7 +9,7 @@ from support.model.cloud import Mishaps
 from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, is_degraded, lacks_key, last_key_of_kms, with_fault
 from support.model.timeline import MINUTE
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.release(share=0.15)]
 
 INCIDENTS = [
     pytest.param(fault, setting, marks=() if setting == "key store" and fault is not is_degraded else pytest.mark.slow)

@@ -14,7 +14,7 @@ from support.model import changes
 from support.model.faulty_hsm import FAULTS, LAST_COPIES, SETTINGS, lacks_key, with_fault
 from support.model.timeline import MINUTE
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.release(share=0.15)]
 
 DELETION = re.compile(
     rf"hsmctl ((?:{'|'.join(PASTED_LATE)})"

@@ -6,11 +6,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 import pytest
+from slow.release import PASSED_EARLIER
 from support.unavailable import Unavailable
 
 LONGEST = (
     "test_advice.py",
     "test_busy_lab.py",
+    "test_routine_on_busy_lab.py",
+    "test_scheduled_on_busy_lab.py",
     "test_posture_fixes.py",
     "test_key_and_user_faults.py",
     "test_killed_changes.py",
@@ -72,7 +75,7 @@ def _left_out(reporter, config) -> Iterator[str]:
         tests = ", ".join(f"{count} of {file}" for file, count in sorted(files.items()))
         yield f"{tests}: {reason}"
 
-    outcomes = ("passed", "failed", "error", "skipped")
+    outcomes = ("passed", "failed", "error", "skipped", PASSED_EARLIER)
     ended = {report.nodeid for outcome in outcomes for report in reporter.stats.get(outcome, ())}
     chosen = reporter._session.testscollected
     if len(ended) < chosen:

@@ -14,7 +14,7 @@ from support.advice.two_clusters import two_clusters
 from hsmctl.lab.faults.fault import KINDS
 from hsmctl.lab.faults.network import NET_FAULTS
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("advice")]
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("advice"), pytest.mark.release(share=0.1)]
 
 # fmt: off
 HANDED_ON = {

@@ -1,11 +1,13 @@
 """Plays every history of at most two events around a failure, with no check between, and then repairs the HSM.
 
 The rules on the history of counts are frozen. This counts what they miss, and what they keep for nothing; `-s` prints
-each such history.
+each such history. A --scale below 1 plays a share of them, which --seed chooses.
 """
 
+import math
 from collections import Counter
 from itertools import product
+from random import Random
 
 import pytest
 from support.model.faulty_hsm import is_dead
@@ -59,6 +61,14 @@ def histories():
                 yield *earlier, failure, *later
 
 
+def may_lose_a_key(history):
+    """Whether the page `limits` declares this loss: the counts are equal, or the others lose a key after its death."""
+    has_more = not {"only it gets a key", "the others lose a key"}.isdisjoint(history)
+    has_less = not {"only the others get a key", "it loses a key"}.isdisjoint(history)
+    after_death = history[history.index("it dies") :] if "it dies" in history else ()
+    return (has_more and has_less) or "the others lose a key" in after_death
+
+
 def outcome(setting, history):
     labels = iter(LABELS[setting])
     events = [FAILURES[name][0] if name in FAILURES else EVENTS[name](next(labels)) for name in history]
@@ -73,9 +83,11 @@ def outcome(setting, history):
 
 
 @pytest.mark.parametrize("setting", LABELS)
-def test_no_more_histories_lose_a_key(setting):
-    outcomes = {history: outcome(setting, history) for history in histories()}
-    for history, result in sorted(outcomes.items(), key=lambda pair: pair[1]):
+def test_no_more_histories_lose_a_key(setting, scale, seed):
+    every_history = list(histories())
+    played = Random(seed).sample(every_history, math.ceil(min(scale, 1) * len(every_history)))
+    outcomes = {history: outcome(setting, history) for history in played}
+    for history, result in sorted(outcomes.items(), key=lambda pair: pair[::-1]):
         if result in ("loses a key", "keeps a harmless HSM"):
             print(f"{result}: {', '.join(history)}")  # noqa: T201 - the kinds in the manual
     counts = Counter(outcomes.values())
@@ -83,3 +95,5 @@ def test_no_more_histories_lose_a_key(setting):
     assert counts["saves a key"]
     assert counts["repairs"]
     assert counts["loses a key"] <= MOST_LOSSES[setting]
+    losses = [history for history in played if outcomes[history] == "loses a key"]
+    assert [history for history in losses if not may_lose_a_key(history)] == []

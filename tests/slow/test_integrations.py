@@ -102,6 +102,7 @@ def _lab() -> Iterator[None]:
         yield
 
 
+@pytest.mark.release(share=1)
 @pytest.mark.parametrize(("product", "library", "init"), SERVERS)
 @on_scratch_host
 def test_a_server_is_set_up_renewed_and_removed(product: str, library: str, init: str) -> None:

@@ -19,7 +19,7 @@ from slow.interruptions import around_journal_records, die
 from slow.scratch_host import on_scratch_host
 from support.forked_runs import ANY, CLIENT, KILLED, Operator, data, hsmctl, own_lab, require, shell
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.release(share=1)]
 Change = tuple[str, str, str]
 """A command line; a command that shows its result; a JMESPath expression that must then be true."""
 UNEQUAL = "--allow-unequal test"

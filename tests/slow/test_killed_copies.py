@@ -14,7 +14,7 @@ import pytest
 from support.forked_runs import own_folder, own_lab, preload, start
 from support.key.killed_copies import KINDS, STRANGER, Copies, main
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.release(share=0.25)]
 NO_AWS = {f"AWS_ENDPOINT_URL_{service}": "http://127.0.0.1:1" for service in ("CLOUDHSM_V2", "KMS", "S3", "STS")}
 NO_AWS["AWS_EC2_METADATA_DISABLED"] = "true"
 

@@ -5,6 +5,8 @@ A failure shows the shortest walk. `-s` prints how often each situation was reac
 
 from __future__ import annotations
 
+import math
+
 import pytest
 from support.model.walk import ACTIONS, REPAIR_SITUATIONS, SITUATIONS, drawn_with_repairs, judge_walks
 
@@ -12,12 +14,13 @@ pytestmark = pytest.mark.slow
 
 
 def test_no_long_run_breaks_a_promise(scale, seed):
-    walks = max(150, round(250 * scale))
+    walks = math.ceil(250 * scale)
     situations = judge_walks(range(seed, seed + walks), monitors_every=40)
     print(f"\n{sum(situations[action] for action in ACTIONS):>7,} steps from seed {seed}")  # noqa: T201
     for situation in sorted(situations.keys() - ACTIONS.keys()):
         print(f"{situations[situation]:>7,} {situation}")  # noqa: T201
-    assert [name for name in (*SITUATIONS, *ACTIONS) if not situations[name]] == []
+    if walks >= 150:  # fewer miss the rarest situations
+        assert [name for name in (*SITUATIONS, *ACTIONS) if not situations[name]] == []
 
 
 def test_all_monitors_agree_after_every_step(scale, seed):
@@ -26,6 +29,7 @@ def test_all_monitors_agree_after_every_step(scale, seed):
 
 
 def test_no_repair_breaks_a_promise(scale, seed):
-    walks = max(60, round(300 * scale))
+    walks = math.ceil(300 * scale)
     situations = judge_walks(range(seed, seed + walks), monitors_every=40, draw=drawn_with_repairs)
-    assert [name for name in REPAIR_SITUATIONS if not situations[name]] == []
+    if walks >= 60:
+        assert [name for name in REPAIR_SITUATIONS if not situations[name]] == []
