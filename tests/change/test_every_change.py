@@ -47,6 +47,9 @@ NOT_NEEDED = {
     r"^hsm remove .*\(NetworkInterfaces id\) #1: .*silently.*_fulfil": "it is started early; a removal reads it again",
     r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*await_counts": "it then waits for the count of every HSM",
     r"^(hsm|cluster scale) .*silently.*host_views\._ask": "each HSM that stays then needs a recent healthy metric",
+    r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*_health_reports": (
+        "a client host shows that they live; without one, the check of how many remain says that it could not tell"
+    ),
     r"^client add .*silently.*mtls_policy._read": "a new host often cannot read it; the last step tests its connection",
     r"\| bucket\.get\(locks/summary-.*silently.*shared_summary\.share": "the journal's shared summary is only a cache",
     r"^mtls deregister .*silently.*_read_and_note_anchors < mtls._deregister": "it only tells status of the change",

@@ -192,11 +192,15 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         fix = "repair the cluster first: " + Command("status", cluster=cluster.cluster_id)
     if leaving.life.unnamed_count:
         fix = "find out which HSM does not answer: " + Command("net probe", cluster=cluster.cluster_id)
+    is_life_unread = count >= 2 and leaving.life.error is not None and not leaving.life.has_source
+    if is_life_unread:
+        why = f"no client host tells whether they work, and CloudWatch could not be read: {leaving.life.error}"
     return Precondition(
         key=SafetyCheck.SIZE,
         what=what,
         problem=f"{remaining} would remain (minimum 2)",
         holds=count >= 2 or not takes_active,
+        unknown=is_life_unread,
         inputs=leaving.inputs,
         why=why,
         fix=fix + ", or " + waive("--allow-outage"),

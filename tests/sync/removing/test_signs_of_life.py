@@ -174,6 +174,22 @@ def test_without_any_source_the_plan_says_so_and_passes():
         assert "nothing shows that the HSMs work" in planned.out
 
 
+@pytest.mark.parametrize(
+    ("obstacles", "warns"), [(["metrics denied"], False), (["metrics denied", "host down"], True)], ids=str
+)
+def test_a_removal_warns_if_no_sign_of_life_can_be_read_after_the_plan(obstacles, warns):
+    with playing("plain") as scene:
+
+        def obstruct(kind, _):
+            if kind == "operation-started":
+                scene.cloud.obstacles.update(obstacles)
+                scene.cluster.obstacles.update(obstacles)
+
+        scene.cloud.after_record = obstruct
+        ran = scene.run(f"hsm remove {scene.faulty} {UNEQUAL} {CONFIRM}")
+        assert ("could not check again that 2 ACTIVE HSMs will remain" in ran.err) == warns
+
+
 def test_a_key_must_be_on_more_hsms_than_may_be_dead():
     with playing("plain") as scene:
         scene.cloud.add_hsm(scene.cluster.cluster_id, "eu-central-1a")
