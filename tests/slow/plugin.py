@@ -27,14 +27,16 @@ LONGEST = (
 """These files start first, so that the others run while they wait, and all processes end together."""
 
 
-@pytest.hookimpl(tryfirst=True)
+@pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items):
     """Slow tests of other folders stay together by file, as their neighbors do; here a shared lab needs a mark."""
     for item in items:
         if item.get_closest_marker("slow") and not item.nodeid.startswith("tests/slow/"):
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
+    result = yield  # this order comes before that of conftest.py
     ranks = {f"tests/slow/{name}": rank for rank, name in enumerate(LONGEST)}
     items.sort(key=lambda item: ranks.get(item.nodeid.partition("::")[0], len(ranks)))
+    return result
 
 
 @pytest.hookimpl(wrapper=True)
