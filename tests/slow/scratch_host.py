@@ -34,7 +34,8 @@ def on_scratch_host(test: Callable[..., None]) -> Callable[..., None]:
             host.append("--systemd")
         name = os.environ["PYTEST_CURRENT_TEST"].removesuffix(" (call)")
         options = ["-q", "-rs", "-m", "slow", "-p", "no:cacheprovider", f"--seed={parameters.get('seed', 0)}"]
-        command = shlex.join([*host, "env", "TMPDIR=/run", sys.executable, "-m", "pytest", *options, name])
+        temporary_folders = ["TMPDIR=/run", "PYTEST_DEBUG_TEMPROOT=/run"]  # with systemd, there is no /dev/shm
+        command = shlex.join([*host, "env", *temporary_folders, sys.executable, "-m", "pytest", *options, name])
         report = shell(f"cd {shlex.quote(str(PROGRAM.parents[2]))} && {command}", seconds=_SECONDS).stdout
         if skipped := re.search(r"(?m)^SKIPPED \[1\] \S+ (.+)", report):
             raise Unavailable(skipped[1])
@@ -56,6 +57,7 @@ def lab_with_ca() -> Iterator[None]:
     PKCS11_PROVIDER can name the pkcs11.so of pkcs11-provider, for which Debian 12 has no package.
     """
     assert "SCRATCH_HOST" in os.environ, "this changes the machine"
+    shell("rmdir /var/lib/hsmctl", ANY)  # the removal of an integration would take an empty one of this machine along
     if provider := os.environ.get("PKCS11_PROVIDER"):
         shell(f"""cp {shlex.quote(provider)} "$(openssl version -m | cut -d'"' -f2)/pkcs11.so" """)
     os.environ["PATH"] = "/usr/sbin:/usr/bin:/sbin:/bin"

@@ -21,7 +21,7 @@ HANDED_ON = {
     "hsm-stuck", "hsm-failed", "clone-source", "key-different", "user-password", "quorum-value", "mtls-demanded",
     "certificate-wrong", "certificate-expired", "cloud-throttled", "cloud-failing", "region-down", "kms-denied",
     "metrics-denied", "trail-denied", "logs-denied", "net-tunnel", "net-tunnels", "net-bgp", "net-certificate",
-    "region-denied",
+    "region-denied", "create-denied",
     "cloud-slow", "csr-swapped", "s3-down", "kms-failing", "subnet-full", "subnet-deleted", NO_SINGLE_READING,
 }
 """All others must end in a healthy lab."""

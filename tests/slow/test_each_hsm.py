@@ -98,7 +98,8 @@ def test_a_dual_stack_cluster_is_read_over_ipv6_behind_exec() -> None:
     with own_lab("--empty") as folder:
         hsmctl("cluster up orders --hsms 2 --network-type DUALSTACK --confirm orders")
         client = folder / CLIENT
-        add_client("own", f'exec = ["env"]\ncli = "{client}/bin/cloudhsm-cli"\nconfig_folder = "{client}/etc"')
+        transport = f'exec = ["env"]\npython = "{folder}/lab/client/usr/bin/python3"'  # it can load the lab's library
+        add_client("own", f'{transport}\ncli = "{client}/bin/cloudhsm-cli"\nconfig_folder = "{client}/etc"')
         addresses = data("hsm list", "[].address6")
         shell(f"{client}/bin/configure-cli -a {addresses[0]}")
         hsmctl("client fix own")

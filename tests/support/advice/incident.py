@@ -28,7 +28,7 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1, *, 
         _prepare(lab, scene.before)
         _inject(lab, name, hsm_ids[1])
         _prepare(lab, scene.after)
-    lab.skip(2 * 60)
+    lab.skip(60 * max(scene.minutes for scene in scenes))
     truth = Truth(lab)
     follower = Follower(
         lab, (*CHECKS, *(scene.check for scene in scenes if scene.check)), side, notes_causes=notes_causes
@@ -36,9 +36,10 @@ def follow_incident(lab: TwoClusters, faults: Sequence[str], side: int = -1, *, 
     follower.follow(scenes[0].opening)
     assert list(truth.harm(follower.steps)) == [], f"{list(truth.harm(follower.steps))}\n{follower.transcript}"
     assert sum(" hsm add " in step for step in follower.steps) <= 1, follower.transcript
-    assert sum(" --repair " in step for step in follower.steps) <= 1, follower.transcript
+    failed_orders = sum(scene.failed_orders for scene in scenes)
+    assert sum(" --repair " in step for step in follower.steps) <= 1 + failed_orders, follower.transcript
     drill_count = follower.transcript.count("$ hsmctl backup drill")  # each has an HSM in a temporary cluster
-    assert follower.transcript.count("calling CreateHsm") <= max(1, drill_count), follower.transcript
+    assert follower.transcript.count("calling CreateHsm") <= max(1, drill_count) + failed_orders, follower.transcript
     if not follower.handed_on:
         remaining = list(truth.remaining_faults())
         assert not remaining, f"{remaining}\n{follower.transcript}"

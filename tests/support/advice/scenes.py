@@ -25,6 +25,10 @@ class Scene:
     """The command that meets the fault. It is run once, and must fail."""
     check: str = ""
     """A further check that must pass in the end."""
+    minutes: int = 2
+    """The time from the fault to the first look."""
+    failed_orders: int = 0
+    """How many orders of an HSM fail before the advice turns to another AZ."""
 
 
 _NEW_KEY = Scene(after=("hsmctl key generate AES --label late --cluster orders",))
@@ -65,6 +69,9 @@ SCENES = {
     "backup-damaged": _DRILL,
     "backup-key-missing": _DRILL,
     "backup-taken": Scene(check="backup check"),
+    **dict.fromkeys(
+        ("create-failing", "create-rejected", "create-invalid", "create-not-found"), Scene(failed_orders=2)
+    ),
     "csr-swapped": Scene(
         before=(
             "hsmctl cluster create --subnet {subnet} --tag Name=fresh --allow-single-az test",
@@ -86,6 +93,7 @@ SCENES = {
     "logs-late": _TIMELINE,
     "logs-second-layout": _TIMELINE,
     "net-certificate": Scene(check="net probe orders"),
+    "node-mute": Scene(minutes=20),  # until its metrics are overdue, nothing tells it from a blocked path
     "quorum-expired": Scene(before=(*_QUORUM, _OPEN_TOKEN), check="quorum status orders"),
     "replication-cut": _NEW_KEY,
     "replication-slow": _NEW_KEY,
