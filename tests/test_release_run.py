@@ -10,7 +10,7 @@ from slow.release_record import Record
 
 pytestmark = pytest.mark.extended
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "PYTHONPATH": str(Path(__file__).parent), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-PASSED = "The whole sample has passed."
+PASSED = "The whole sample has passed"
 CONFTEST = """
 import os, signal, pytest
 from pathlib import Path
@@ -59,6 +59,7 @@ KILL = "os.kill(os.getpid(), signal.SIGKILL)"
 class Run:
     tests: list[str]
     text: str
+    code: int
 
 
 @pytest.fixture
@@ -78,7 +79,7 @@ def release(project, *options, before="", after=""):
     command = [sys.executable, "-m", "pytest", "-p", "xdist", "--release", *options]
     environment = ENVIRONMENT | {"BEFORE": before, "AFTER": after}
     ended = subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
-    return Run(log.read_text().split(), ended.stdout + ended.stderr)
+    return Run(log.read_text().split(), ended.stdout + ended.stderr, ended.returncode)
 
 
 def test_each_slow_test_of_a_new_file_gives_its_share_of_cases(project):
@@ -88,7 +89,8 @@ def test_each_slow_test_of_a_new_file_gives_its_share_of_cases(project):
     assert functions == ["mixed", *["many"] * 3, *["marked"] * 5, "first", "second", "third"]
     assert "Seed 0, 12 tests of 2 files: 12 passed." in run.text
     assert "--scale=0.1" in run.text
-    assert PASSED in run.text
+    assert f"{PASSED}." in run.text
+    assert run.code == 0
 
 
 def test_the_seed_alone_chooses_the_cases(project):
@@ -124,10 +126,17 @@ def test_a_process_of_several_that_dies_fails_its_test(project):
     assert PASSED in continued.text
 
 
+def test_a_test_that_passes_only_when_repeated_stays_named(project):
+    release(project, before="assert False")
+    for run in (release(project), release(project)):
+        assert "Failed first, and passed when repeated: test_three.py::test_second" in run.text
+        assert f"{PASSED}, but 1 only when repeated" in run.text
+
+
 def test_a_skipped_test_is_named_with_its_reason(project):
     text = release(project, before="raise Unavailable('no nginx')").text
     assert "1 of test_three.py: no nginx" in text
-    assert "The sample has passed, except for the skipped tests." in text
+    assert "The sample has passed, except for the 1 skipped" in text
 
 
 def test_other_code_and_another_seed_start_afresh(project):
@@ -138,14 +147,27 @@ def test_other_code_and_another_seed_start_afresh(project):
     assert len(release(project).tests) == 3
 
 
-def test_nothing_counts_if_the_code_changes_during_the_run(project):
-    assert "NOT PASSED: the code changed" in release(project, before="Path('new.py').touch()").text
+def test_a_run_during_which_the_code_changes_counts_for_nothing_and_spoils_no_other(project):
+    release(project, "-kfirst")
+    disturbed = release(project, before="Path('new.py').touch()")
+    assert "NOT PASSED: the code changed" in disturbed.text
+    assert disturbed.code == 1
     (project / "new.py").unlink()
-    assert len(release(project).tests) == 3
+    assert release(project).tests == ["test_second", "test_third"]
 
 
 @pytest.mark.parametrize(
-    "choice", ["-kfirst", "test_three.py", "--deselect=test_three.py::test_first", "--ignore=x", "--ignore-glob=x"]
+    "choice",
+    [
+        "-kfirst",
+        "test_three.py",
+        "--deselect=test_three.py::test_first",
+        "--ignore=other",
+        "--ignore-glob=other",
+        "--last-failed",
+        "--stepwise",
+        "--override-ini=python_functions=test_first",
+    ],
 )
 def test_a_part_is_not_called_the_whole(project, choice):
     assert "Only a part of the sample was chosen." in release(project, choice).text

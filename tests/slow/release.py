@@ -16,6 +16,8 @@ SCALE = 0.1
 SHARE = 0.05
 """The share of a test's cases that is drawn, rounded up, unless its mark `release` gives another."""
 PASSED_EARLIER = "passed earlier"
+_CHOICES = ("file_or_dir", "keyword", "deselect", "ignore", "ignore_glob", "lf", "stepwise", "override_ini")
+"""The options of pytest that can leave tests out."""
 _RECORD = pytest.StashKey[Record]()
 
 
@@ -110,10 +112,12 @@ class _Run:
             self._outcomes[report.nodeid] = outcome
             self._record.add(report.nodeid, outcome, sum(phase.duration for phase in phases))
 
-    def pytest_sessionfinish(self):
+    def pytest_sessionfinish(self, session):
         self._is_code_changed = _record_path(self._config) != self._record.path
         if self._is_code_changed:
-            self._record.discard()
+            self._record.forget_this_run()
+        if self._obstacle() and session.exitstatus == pytest.ExitCode.OK:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_terminal_summary(self, terminalreporter):
@@ -123,27 +127,40 @@ class _Run:
             terminalreporter.line(line)
         return result
 
+    def _counts(self) -> Counter[str]:
+        return Counter(self._outcomes.get(test, "not run") for test in self._sample)
+
+    def _obstacle(self) -> str:
+        """Why the chosen tests have not passed; empty if they have."""
+        counts = self._counts()
+        if self._is_code_changed:
+            return "the code changed during the run, so none of its results count"
+        if self._is_uncollected or not self._sample:
+            return "not all files of tests were read"
+        if counts["failed"] or counts["not run"]:
+            return "the same command runs what is left"
+        return ""
+
     def _summary(self) -> Iterator[str]:
-        counts = Counter(self._outcomes.get(test, "not run") for test in self._sample)
+        counts = self._counts()
         files = {test.partition("::")[0] for test in self._sample}
         outcomes = ", ".join(f"{count} {outcome}" for outcome, count in sorted(counts.items()))
         yield f"Seed {self._config.option.seed}, {len(self._sample)} tests of {len(files)} files: {outcomes}."
         yield f"All runs together took {self._record.run_seconds / 60:.0f} minutes."
-        yield self._verdict(counts)
-
-    def _verdict(self, counts: Counter[str]) -> str:
-        option = self._config.option
-        if self._is_code_changed:
-            return "NOT PASSED: the code changed during the run. The next run starts afresh."
-        if self._is_uncollected or not self._sample:
-            return "NOT PASSED: not all files of tests were read."
-        if counts["failed"] or counts["not run"]:
-            return "NOT PASSED. The same command runs what has not passed."
-        if option.file_or_dir or option.keyword or option.deselect or option.ignore or option.ignore_glob:
-            return "Only a part of the sample was chosen. scripts/test --release runs the rest."
-        if counts["skipped"]:
-            return "The sample has passed, except for the skipped tests. The list of what did not run says why."
-        return "The whole sample has passed."
+        repeated = sorted(test for test in self._record.ever_failed if self._outcomes.get(test) == "passed")
+        for test in repeated:
+            yield f"Failed first, and passed when repeated: {test}"
+        if obstacle := self._obstacle():
+            yield f"NOT PASSED: {obstacle}."
+        elif any(self._config.getoption(name, None) for name in _CHOICES):
+            yield "Only a part of the sample was chosen. scripts/test --release runs the rest."
+        else:
+            verdict = "The whole sample has passed"
+            if counts["skipped"]:
+                verdict = f"The sample has passed, except for the {counts['skipped']} skipped (see what did not run)"
+            if repeated:
+                verdict += f", but {len(repeated)} only when repeated: find out why"
+            yield f"{verdict}."
 
 
 def _outcome(phases: Sequence[pytest.TestReport]) -> str:

@@ -29,10 +29,13 @@ class Record:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        entries = self._entries()
+        self._earlier_text = path.read_text() if path.exists() else ""
+        entries = _entries(self._earlier_text)
         outcomes = {entry["test"]: entry["outcome"] for entry in entries}
         self.passed = {test for test, outcome in outcomes.items() if outcome == "passed"}
         """The tests that passed in earlier runs."""
+        self.ever_failed = {entry["test"] for entry in entries if entry["outcome"] == "failed"}
+        """The tests that failed in any earlier run."""
         self._earlier_seconds = entries[-1]["run_seconds"] if entries else 0
         self._began = time.monotonic()
 
@@ -47,13 +50,14 @@ class Record:
         with self.path.open("a") as file:
             file.write(f"\n{json.dumps(entry)}")  # begins a line even after one that was cut off
 
-    def discard(self) -> None:
-        self.path.unlink(missing_ok=True)
+    def forget_this_run(self) -> None:
+        with suppress(FileNotFoundError):
+            os.truncate(self.path, len(self._earlier_text))
 
-    def _entries(self) -> list[dict]:
-        lines = self.path.read_text().splitlines() if self.path.exists() else []
-        entries = []
-        for line in lines:
-            with suppress(json.JSONDecodeError):
-                entries.append(json.loads(line))
-        return entries
+
+def _entries(text: str) -> list[dict]:
+    entries = []
+    for line in text.splitlines():
+        with suppress(json.JSONDecodeError):
+            entries.append(json.loads(line))
+    return entries
