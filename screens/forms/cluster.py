@@ -146,16 +146,14 @@ def _restore_layout(situation: FormSituation) -> Layout:
 def _host_fields(context: Context, values: FieldValues) -> tuple[Field, ...]:
     """Return the fields that choose the cluster's client hosts, and those that add a new host.
 
-    A host is "free" if it serves no other cluster.
-
-    Since there may be no free host, a new one can be entered, but only in a named AWS context (`takes_new_hosts`).
+    All hosts may be taken, so a new one can be entered, but only in a named AWS context (`takes_new_hosts`).
     """
     hosts = Field(
         name=HOSTS,
         setting="cluster.*.clients",
         label="Client hosts",
         help="They will serve this cluster alone.",
-        usual="all that are free",
+        usual="free ones; if none is free, the plan offers one in use",
         picks=host_picks(context),
         several=True,
         hidden=len(context.clients) < 2 or first(values, "name") in context.cluster,

@@ -58,7 +58,7 @@ class CommandPrompt:
                 command.name == ADD.name
             ):  # the + key opens a form; a typed :add is complete, and adds one HSM by default
                 command = command._replace(at_once=True)
-            await self._runner.perform(command, arguments)
+            await self._runner.perform(command, arguments, typed=True)
 
     def _refusal(self, line: str, command: UiCommand | None, arguments: str) -> str:
         """Return why a line cannot be run; empty if it can, or if nothing was typed.

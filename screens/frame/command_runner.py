@@ -64,7 +64,9 @@ class CommandRunner:
         self.form_target: str | None = None
         """What was selected when the last form was asked for."""
 
-    async def perform(self, command: UiCommand, argument: str = "", *, suggested: bool = False) -> None:
+    async def perform(
+        self, command: UiCommand, argument: str = "", *, suggested: bool = False, typed: bool = False
+    ) -> None:
         """Run a command, after asking to allow changes if it makes any.
 
         Without an argument, the screen may first swap the command for one that fits the selected row, or refuse it.
@@ -82,6 +84,7 @@ class CommandRunner:
             argument: The text that was typed after the command's name.
             suggested: Whether hsmctl chose the command as a fix. Its form or plan is then shown even if its arguments
                 are complete.
+            typed: Whether it came from the command line. Escape then returns from a screen that it opens.
         """
         screen = self._screen
         fitting = command if argument else screen.fitting_command(command)
@@ -110,7 +113,7 @@ class CommandRunner:
         elif any(own_command.name == command.name for own_command in screen.commands):
             app = screen.hsmctl_app
             await app.run_action(command.action(argument), screen)
-            if command.name in _TAB_NAMES and not suggested:
+            if command.name in _TAB_NAMES and not (suggested or typed):
                 app.forget_jumps()
         else:
             self.hand_over(screen_of(command.name), command, argument, suggested=suggested)

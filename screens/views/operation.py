@@ -163,11 +163,11 @@ class OperationEntry:
 
     @property
     def progress(self) -> str:
-        """Return the step that it has reached and their number, such as `2/5`; nothing while it runs."""
+        """Return how many of its steps are done, such as `2/5`; nothing while it runs."""
         steps = counted_steps(self.plan)
         if self.running or not steps:
             return ""
-        return f"{current_step(steps, self.done).number}/{len(steps)}"
+        return f"{sum(step.step_numbers[-1] <= self.done for step in steps)}/{len(steps)}"
 
     def step(self, number: int) -> StepState:
         """Return the state of a step."""

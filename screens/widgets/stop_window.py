@@ -130,6 +130,8 @@ def _effect_lines(effects: StopEffects) -> Iterator[Spans]:
         yield (("Deletions stay blocked by the hold.", TextRole.PLAIN),)
     if effects.billed:
         yield (("Still billed:", TextRole.STRONG),)
+    elif effects.is_ordering:
+        yield (("It is ordering an HSM, which may be billed even if you stop now.", TextRole.STRONG),)
     elif not effects.error:
         yield (("So far it has bought nothing.", TextRole.PLAIN),)
     for thing in effects.billed:

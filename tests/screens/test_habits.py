@@ -72,6 +72,15 @@ async def test_escape_returns_from_a_jump_and_goes_up_from_a_tab(keys, way_back)
             assert stage.noun == noun
 
 
+async def test_escape_returns_from_a_screen_whose_name_was_typed():
+    async with staged(World().hsmctl(), start_on="backups", every=NEVER) as stage:
+        await stage.settle()
+        await stage.enter("events")
+        await stage.shows("timeline")
+        await stage.press("escape")
+        assert stage.noun == "backups"
+
+
 @pytest.mark.parametrize("screen", NOUNS, ids=lambda screen: screen.name)
 def test_a_screen_is_offered_by_the_name_on_its_tab_and_keeps_its_old_one(screen):
     tab_name = screen.title.lower()

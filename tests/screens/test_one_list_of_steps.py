@@ -23,6 +23,8 @@ from hsmctl.cluster.rules.hsm_steps import remove_steps
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps
 from hsmctl.screens.state.facts.watched_repairs import with_running_plan
+from hsmctl.screens.state.session.stop_effects import StopEffects
+from hsmctl.screens.widgets.stop_window import _effect_lines
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
@@ -136,6 +138,11 @@ async def test_a_sequel_may_have_more_steps_than_its_plan():
     async with staged(connection, every=NEVER) as stage:
         run = await stage.app.session._run_operation(plan, None, lambda: iter(events))
     assert run.done == 3
+
+
+def test_a_stop_during_an_order_does_not_say_that_nothing_was_bought():
+    ((says, _),) = next(_effect_lines(StopEffects(is_ordering=True)))
+    assert says == "It is ordering an HSM, which may be billed even if you stop now."
 
 
 async def test_a_repair_that_is_stopped_in_its_wait_is_started_again(monkeypatch, tmp_path):

@@ -99,10 +99,11 @@ def facts_with(*values, cluster=None):
     ("readings", "events"),
     [
         ([(0, 0)], []),
-        ([(0, 1, 1), (0, 1, 1, 1)], [("became unhealthy", 1)]),
+        ([(0, 1, 1), (0, 1, 1, 1)], [("became unhealthy at about this time", 1)]),
         ([(1, 1)], [("found unhealthy", 0)]),
-        ([(0, 1), ()], [("became unhealthy", 0)]),
-        ([(0, 1), (1, 0)], [("became unhealthy", 0), ("became healthy again", 0)]),
+        ([(0, 0), (0, 1, 1)], [("found unhealthy", 0)]),
+        ([(0, 1), ()], [("became unhealthy at about this time", 0)]),
+        ([(0, 1), (1, 0)], [("became unhealthy at about this time", 0), ("became healthy again", 0)]),
     ],
 )
 def test_the_death_of_an_hsm_is_one_event(readings, events):

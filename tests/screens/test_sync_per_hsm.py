@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 from support.host.memory_clients import MemoryCluster, MemoryConsoles
 from support.screens.stage import NEVER, opened, staged
-from support.world import CLUSTER, REGION, World, hsm, three_hsms
+from support.world import CLUSTER, NOW, REGION, World, hsm, three_hsms
 from support.world_faults import FaultyWorld
 from textual.geometry import Size
 
+from hsmctl.aws.metrics import Sample
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.views.sync.per_hsm import PerHsm, has_key
@@ -123,3 +124,10 @@ async def test_each_number_of_the_key_matrix_has_its_hsm():
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("s")
         await stage.sees(f"02 × {IDS[3]}", f"32 ✓ {IDS[29]}")
+
+
+@pytest.mark.parametrize("gap", [0, 1])
+def test_the_last_hour_is_plotted_only_if_an_hsm_has_had_fewer_keys(gap):
+    counts = HsmCounts(hsm_id=IDS[0], zone="1a", keys=5, users=3, at=NOW, gaps=(Sample(NOW, gap),), suspected=False)
+    heading, _ = PerHsm([counts], [], None, KnownProblems(), NOW).lines(Size(118, 10))
+    assert any("▆ had fewer keys" in text for text, _ in heading) == bool(gap)

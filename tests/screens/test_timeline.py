@@ -88,7 +88,7 @@ async def test_silence_of_what_could_not_be_read_is_no_silence() -> None:
     world.audit.errors[""] = Unreachable("logs", "no answer", "try again")
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("t")
-        await stage.sees_line("ALARMS", "1 alarm")
+        await stage.sees_line("HISTORY", "1 alarm")
         await stage.sees_line("? Could not read audit log", "no answer")
 
 

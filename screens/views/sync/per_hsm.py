@@ -35,7 +35,7 @@ _GAP = 2
 _SIGN_WIDTH = 3
 _ZONE_WIDTH = 4
 _SHORT_NAME_WIDTH = 8
-_PLOT_HEADING = "Fewer keys, last hour"
+_PLOT_HEADING = "Last hour: ▆ had fewer keys"
 _LEGEND = " Has the key: (yes) and (no) are inferred, ? is unknown."
 
 
@@ -114,12 +114,13 @@ class PerHsm:
         return [*grid_lines(lines_by_zone, heading_of, width, grid_room.height), *legend]
 
     def _list(self, room: Size) -> list[Spans]:
-        """Return a line for each HSM, with a plot of its last hour. If they do not fit, the worst come first."""
+        """Return a line for each HSM, with a plot if any has had fewer keys. If too many, the worst come first."""
         free_width = room.width - _SIGN_WIDTH - self._name_width - _ZONE_WIDTH
         columns, legend = self._columns(free_width)
         plot_width = min(60, free_width - _total_width(columns) - _GAP)
         plot_heading = _PLOT_HEADING
-        if plot_width < len(_PLOT_HEADING):
+        has_gaps = any(gap.value > 0 for hsm in self._hsms for gap in hsm.gaps)
+        if plot_width < len(_PLOT_HEADING) or not has_gaps:
             plot_width = 0
             plot_heading = ""
         rows = room.height - 1 - len(legend)

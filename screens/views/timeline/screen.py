@@ -388,7 +388,8 @@ class TimelineScreen(ClusterBaseScreen):
         changes = self._counts[Importance.CHANGE]
         says = f"{pluralize(alarms, 'alarm')} and {pluralize(changes, 'other event')}"
         if alarms:
-            yield from verdict_lines(Mark.ATTENTION, "alarms", says, width, "Alarms: deletions, wider access, failures")
+            meaning = "An alarm here is a past deletion, failure or grant of access."
+            yield from verdict_lines(Mark.ATTENTION, "history", f"{says}. {meaning}", width)
         elif timeline.unread:
             yield from verdict_lines(
                 Mark.UNREADABLE, "incomplete", f"{pluralize(changes, 'event')} in the other sources", width
