@@ -162,7 +162,7 @@ class LeavingHsm:
         """Yield what it may hold that nobody has listed on it."""
         hsm_id = self.hsm_id
         owners = self.decision.unlisted_owners
-        of_owners = f" of {owner_names(owners)}" if owners else ""
+        of_owners = f" of {owner_names(owners)}" if owners and self._is_surplus_unlisted else ""
         if self.extra_keys:
             says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
@@ -175,6 +175,11 @@ class LeavingHsm:
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         if self.extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
+
+    @property
+    def _is_surplus_unlisted(self) -> bool:
+        """Whether no listed key can be part of its surplus. No key of a silent HSM was listed."""
+        return not self.is_silent and self.unlisted.surplus >= self.extra_keys
 
     def for_repair(self, copies: Iterable[CopyAtRisk]) -> list[CopyAtRisk]:
         """Return those of the copies that stop even a repair, whose plan can rely on equal numbers of KMS's keys."""
