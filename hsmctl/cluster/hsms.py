@@ -65,6 +65,8 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
+from hsmctl.sync.removing.holds import ClusterHolds
+from hsmctl.sync.rules.advice.situation import HELD_FOR_KEYS
 
 T = TypeVar("T")
 
@@ -389,6 +391,8 @@ class Hsms(Service):
         }
         if has_last_order_failed(results["cluster_id"], self.connection.operations.current(), self.clock.now()):
             before[_FOLLOWS_FAILURE] = "yes"
+        if self.use(ClusterHolds).is_held_for_keys(results["cluster_id"]):
+            before[HELD_FOR_KEYS] = "yes"
         return before
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:

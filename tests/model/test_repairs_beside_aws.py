@@ -4,7 +4,7 @@ from itertools import count, product
 
 import pytest
 from support.model.changes import run_change
-from support.model.cloud import Mishaps, Reading
+from support.model.cloud import INTERNAL_FAILURE, Mishaps, Reading
 from support.model.faulty_hsm import FAULTS, is_dead, lacks_key, last_listed_key, with_fault
 from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
@@ -200,6 +200,88 @@ def test_the_bought_hsm_is_too_many_once_the_failed_one_is_back(is_repair):
         assert f"it was bought for {scene.faulty}, which is healthy now" in status.out
         transcript = follow(scene, status)
         assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+
+
+@pytest.mark.parametrize("minutes", [1, 10], ids=["during AWS's replacement", "after it"])
+def test_an_addition_that_is_resumed_too_late_is_too_many(minutes):
+    with with_fault(is_dead, "plain") as scene:
+        scene.cloud.order_errors = [INTERNAL_FAILURE]
+        scene.change(f"hsm add orders --zone {ZONES[1]} --allow-degraded 'replacing {scene.faulty}'")
+        let_aws_replace(scene)
+        scene.cloud.timeline.sleep(minutes * MINUTE)
+        scene.change(f"operation resume {next(iter(scene.cloud.open_operations))}")
+        scene.cloud.timeline.sleep(HOUR)
+        assert f"one HSM too many, and is billed: it was bought for {scene.faulty}" in scene.run("status orders").out
+
+
+def test_a_replacement_that_fails_after_its_repair_has_ended_is_repaired_like_any_hsm():
+    with with_fault(is_dead, "plain") as scene:
+        scene.change(scene.repair_line)
+        replacement = list(scene.cluster.hsms)[-1]
+        scene.cloud.timeline.sleep(HOUR)
+        scene.cluster.set_dead(replacement, is_dead=True)
+        scene.cloud.timeline.sleep(12 * MINUTE)
+        assert f"next: hsmctl hsm replace {replacement} --repair" in scene.run("status orders").out
+
+
+def add_during_hold(scene, zones):
+    scene.run("sync check orders")
+    scene.run("sync hold set orders --reason keys")
+    assert scene.change("hsm add orders" + "".join(f" --zone {zone}" for zone in zones)).code == ExitCode.OK
+
+
+def let_aws_copy_key(scene):
+    scene.cluster.repair("kek-1")
+    scene.cloud.timeline.sleep(HOUR)
+    scene.run("sync check orders")
+    scene.run("sync hold release orders --reason passed")
+
+
+@pytest.mark.parametrize("added", [1, 2])
+def test_hsms_that_were_added_for_a_missing_key_are_too_many_once_aws_has_copied_it(added):
+    with with_fault(lacks_key, "plain") as scene:
+        add_during_hold(scene, ZONES[:added])
+        assert "too many" not in scene.run("status orders -o json").out
+        let_aws_copy_key(scene)
+        status = scene.run("status orders")
+        assert "one HSM too many, and is billed: it was bought while keys differed" in status.out
+        transcript = follow(scene, status)
+        assert states(scene) == [HsmState.ACTIVE] * 3, transcript
+
+
+def test_an_hsm_for_a_missing_key_is_needed_while_keys_differ_although_aws_has_replaced_its_neighbor():
+    with with_fault(lacks_key, "plain") as scene:
+        add_during_hold(scene, ZONES[1:2])
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, list(scene.cluster.hsms)[1])
+        scene.cloud.timeline.sleep(HOUR)
+        assert "too many" not in scene.run("status orders -o json").out
+
+
+def test_an_hsm_that_is_added_during_another_hold_is_wanted():
+    with with_fault(lambda _: None, "plain") as scene:
+        add_during_hold(scene, ZONES[:1])
+        scene.cloud.timeline.sleep(HOUR)
+        assert "too many" not in scene.run("status orders -o json").out
+
+
+def test_an_hsm_that_is_added_after_a_hold_for_keys_is_wanted():
+    with with_fault(lacks_key, "plain") as scene:
+        scene.run("sync check orders")
+        scene.run("sync hold set orders --reason keys")
+        let_aws_copy_key(scene)
+        scene.change(f"hsm add orders --zone {ZONES[0]}")
+        scene.cloud.timeline.sleep(HOUR)
+        assert scene.run("status orders").code == ExitCode.OK
+
+
+def test_an_hsm_can_be_added_although_the_holds_cannot_be_read():
+    with with_fault(lacks_key, "busy team") as scene:
+        scene.run("sync check orders")
+        scene.run("sync hold set orders --reason keys")
+        let_aws_copy_key(scene)
+        scene.walk.bucket.down = True
+        scene.run("team offline --reason outage")
+        assert scene.change(f"hsm add orders --zone {ZONES[0]}").code == ExitCode.OK
 
 
 def test_no_deletion_is_advised_for_an_hsm_that_is_back_with_a_last_copy():

@@ -119,15 +119,17 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
         if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
             continue  # the repair of that one ends with the right size
         steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
-        outcome = f"whose place {left_over.successor.hsm_id} has taken"
-        if left_over.is_faulty_hsm_back:
-            outcome = "which is healthy now"
+        why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
+        if left_over.is_for_keys:
+            why = "while keys differed"
+        elif left_over.is_faulty_hsm_back:
+            why = f"for {left_over.faulty_id}, which is healthy now"
         yield Problem(
             topic=StatusTopic.OPERATION,
             severity=StatusSeverity.PENDING if facts.planned else StatusSeverity.WARNING,
             cause=Cause.LEFT_BEHIND,
             brief="one HSM too many",
-            says=f"{hsm_id} is one HSM too many, and is billed: it was bought for {left_over.faulty_id}, {outcome}",
+            says=f"{hsm_id} is one HSM too many, and is billed: it was bought {why}",
             about=f"surplus {hsm_id}",
             hsms=(hsm_id,),
             remedy=Remedy(fix=steps[0].fix, steps=steps, repair=checklist_of_steps(steps)),

@@ -638,6 +638,7 @@ READING_SCENES = (
     Scene(UP, world=empty),
     Scene(f"{MIGRATE} --dry-run", (old_type,)),
     Scene("cluster scale --to 2", (without_hsms, hosts_follow)),
+    Scene("hsm add", (hosts_follow,)),
     Scene(f"cluster delete {END}", (without_hsms,)),
     Scene("client fix --all --dry-run", (stale_host,)),
     Scene(f"backup drill {END}", world=restoring),

@@ -88,13 +88,18 @@ class FaultyHsm:
 
     @cached_property
     def orders(self) -> list[Purchase]:
-        """The last day's purchases for this fault, even if they came to nothing, and that of this HSM for another."""
+        """The last day's purchases for this fault, even if they came to nothing.
+
+        That of this HSM for another counts too, until the other has left: that repair has then worked.
+        """
         hsm_id = self.hsm.hsm_id
+        present_ids = {hsm.hsm_id for hsm in self._hsms}
         return [
             purchase
             for purchase in self._recent_purchases
             if (purchase.replaces or purchase.despite_failure)
             and hsm_id in (purchase.hsm_id, *([purchase.replaces] if purchase.replaces else purchase.beside))
+            and not (purchase.hsm_id == hsm_id and purchase.faulty_id and purchase.faulty_id not in present_ids)
         ]
 
     @property

@@ -23,6 +23,8 @@ class LeftOver:
     """AWS's own replacement of that one, or that one itself if it has recovered."""
     is_of_repair: bool
     """Whether a repair has bought it, and so may delete it."""
+    is_for_keys: bool
+    """Whether it was added while keys differed; `faulty_id` is then only a neighbor in its AZ."""
 
     @property
     def is_faulty_hsm_back(self) -> bool:
@@ -39,13 +41,18 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
     size = len(existing_hsms(situation.cluster))
     reporting_by_id = {hsm.hsm_id: hsm for hsm in reporting}
     for purchase in situation.purchases:
-        if not (purchase.faulty_id and purchase.original):
+        if not (purchase.faulty_id and purchase.original) or (purchase.is_for_keys and not reporting):
             continue
         successor = _successor(purchase, situation) or reporting_by_id.get(purchase.faulty_id)
         bought = _bought_hsm(purchase, successor, situation) if successor else None
         if successor and bought and size > _ordered_size(purchase, situation):
-            is_of_repair = bool(purchase.replaces)
-            yield LeftOver(hsm=bought, faulty_id=purchase.faulty_id, successor=successor, is_of_repair=is_of_repair)
+            yield LeftOver(
+                hsm=bought,
+                faulty_id=purchase.faulty_id,
+                successor=successor,
+                is_of_repair=bool(purchase.replaces),
+                is_for_keys=purchase.is_for_keys,
+            )
 
 
 def _ordered_size(purchase: Purchase, situation: Situation) -> int:
@@ -60,8 +67,10 @@ def _ordered_size(purchase: Purchase, situation: Situation) -> int:
     ]
     later = [other for other in purchases if other.began > purchase.began]
     added = sum(other.enlarges and not other.faulty_id for other in later)
-    still_needed = sum(other.faulty_id in present_ids for other in (*unfinished, *later))
-    return len(purchase.original) - len(unfinished) + added + still_needed
+    kept = (other for other in (*unfinished, *later) if other.hsm_id not in situation.actions.deleted_ids)
+    still_needed = sum(other.faulty_id in present_ids for other in kept)
+    places = {situation.roster.line_of(hsm_id)[-1] for hsm_id in purchase.original}
+    return len(places) - len(unfinished) + added + still_needed
 
 
 def _successor(purchase: Purchase, situation: Situation) -> Hsm | None:

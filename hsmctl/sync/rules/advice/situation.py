@@ -12,6 +12,7 @@ delete an HSM with the last copy of a key or user. Its rules are reused here, so
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -45,8 +46,11 @@ from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
 from hsmctl.sync.rules.removing.listed_copies import is_at_risk, without_outdated_holders
 
+_HSM_ID = re.compile(r"\bhsm-[a-z2-7]{11,16}\b")
 HOLD_SET = "hold-set"
 """The kind of a hold's record in the journal."""
+HELD_FOR_KEYS = "held_for_keys"
+"""What the order of an HSM records if the cluster is on hold because its keys differ."""
 EVIDENCE_SAVED = "evidence_saved"
 """The detail of an observation that has the path of a file for AWS Support."""
 READING_FAILED = "reading_failed"
@@ -74,7 +78,9 @@ class Purchase:
     original: tuple[str, ...] = ()
     """The cluster's HSMs when that repair was planned, or else when the HSM was ordered."""
     added_for: str = ""
-    """The failed HSM that the reason for `hsm add --allow-degraded` names, as the advised one does."""
+    """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` one of its AZ."""
+    is_for_keys: bool = False
+    """Whether it was added during a hold for differing keys, as the single steps of a repair advise."""
     zone: str = ""
     enlarges: bool = False
     """Whether its operation deletes no HSM."""
@@ -129,7 +135,10 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                 elif purchase.enlarges:
                     reasons = " ".join(check.waived for check in record.step.preconditions)
                     named_ids = (hsm_id for hsm_id in (*purchase.beside, *purchase.original) if hsm_id in reasons)
-                    purchase = replace(purchase, added_for=next(named_ids, ""))
+                    departed_ids = iter(_HSM_ID.findall(reasons))  # AWS can replace it before a resume
+                    purchase = replace(purchase, added_for=next(named_ids, next(departed_ids, "")))
+                    if HELD_FOR_KEYS in record.before and purchase.beside and not purchase.added_for:
+                        purchase = replace(purchase, added_for=purchase.beside[0], is_for_keys=True)
                 purchases.setdefault(operation.target, []).append(purchase)
     changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
     deleted_ids = frozenset(deletion.hsm for deletion in hsm_deletions(changing_steps))
