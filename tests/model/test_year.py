@@ -1,99 +1,171 @@
-"""A few days of a team's year, and proof that its judge notices each thing that it counts."""
+"""A few days of a team's year, and the rules by which its judge counts or excuses something."""
 
-from functools import partial
+from pathlib import Path
 
 import pytest
-from support.model.team import working_team
-from support.model.timeline import HOUR
+from support.model.timeline import DAY, HOUR, MINUTE
 from support.year import faults
-from support.year.judge import EARLY_ENDS, FALSE_PAGES, LOST_KEYS, MISSED_FAULTS, UNNAMED_HSMS
-from support.year.operator import change
-from support.year.year import Year, live_through
-
-from hsmctl.access.library_start import LibraryStarts
-from hsmctl.state import shared_history
-from hsmctl.state.rules import open_problems
-from hsmctl.status.rules import sync_findings
-from hsmctl.sync.rules.evidence import observed
+from support.year.days import live_through_days
+from support.year.judge import DECLARED_LOSSES, EARLY_ENDS, FALSE_PAGES, LATE_PAGES, LOST_KEYS, UNNAMED_HSMS
+from support.year.planted_bugs import BUGS
+from support.year.troubles import TICK, Page, next_client_check
+from support.year.year import ordinary_year
 
 pytestmark = pytest.mark.extended
+SOURCE = Path(__file__).parents[2] / "hsmctl"
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_in_a_few_crowded_days_nothing_goes_wrong(seed):
-    year = live_through(2, seed, pace=16)
-    assert year.judge.verdicts == []
-    assert year.events["pasted commands"]
+@pytest.fixture(scope="module")
+def days():
+    return live_through_days()
 
 
-def host_is_excused(year, patch):
-    patch(sync_findings, "is_excused", lambda finding, found_in, *_: found_in.is_received)
-    patch(observed, "failed_hosts", lambda *_: ())
-    year.happen(partial(year.faults_begin, faults.wrong_ca, cluster=year.team.billing), (5, 36))
+@pytest.fixture
+def year():
+    with ordinary_year(seed=0) as year:
+        yield year
 
 
-def typing_error_is_shared(year, patch):
-    patch(shared_history, "for_team", lambda observation, _, is_new: observation)
-    year.happen(partial(year.colleague_checks, "a typing error", "sync check orders"), ())
+def test_in_a_few_crowded_days_nothing_goes_wrong(days):
+    assert days.judge.verdicts == []
 
 
-def any_local_closes_local(year, patch):
-    patch(shared_history, "for_team", lambda observation, _, is_new: observation)
-    patch(open_problems, "may_close", lambda *_: True)
-    year.faults_begin(faults.broken_local)
-    year.check_clients()
-    year.check_clients()
+@pytest.mark.parametrize("kind", [make.__name__ for make in faults.FAULTS])
+def test_the_days_page_each_kind_of_fault_once(days, kind):
+    assert days.judge.paged_kinds[kind] == 1
 
 
-def library_is_not_started(year, patch):
-    patch(LibraryStarts, "test", lambda *_: ())
-    year.faults_begin(faults.broken_library)
-    year.happen(year.check_clients)
+@pytest.mark.parametrize("name", BUGS)
+def test_each_bug_can_still_be_planted(name):
+    assert (SOURCE / BUGS[name].file).read_text().count(BUGS[name].right) == 1
 
 
-@pytest.mark.parametrize("is_put_back", [True, False], ids=["put back", "mended"])
+def page_of(year, says, topic="keys"):
+    return Page(year.team.orders.cluster_id, topic, "", says)
+
+
+def judge_after(year, seconds, *pages):
+    """Return the counts of the verdicts so far."""
+    year.judge.follow()
+    year.cloud.timeline.sleep(seconds)
+    year.judge.judge_pages(year.now, pages)
+    return [verdict.count for verdict in year.judge.verdicts]
+
+
+@pytest.mark.parametrize(("ticks", "counts"), [(1, []), (2, [LATE_PAGES])])
+def test_a_limit_counts_from_the_fault(year, ticks, counts):
+    fault = year.begin(faults.missing_key, year.team.orders)
+    assert judge_after(year, ticks * TICK, page_of(year, fault.name)) == counts
+
+
+def test_a_page_about_something_else_is_none_about_the_fault(year):
+    year.begin(faults.missing_key, year.team.orders)
+    assert judge_after(year, 2 * TICK, page_of(year, "the check is incomplete")) == [LATE_PAGES]
+
+
+def test_a_stored_problem_must_stay_while_no_check_can_see_it(year):
+    fault = year.begin(faults.missing_key, year.team.orders)
+    judge_after(year, TICK, page_of(year, fault.name))
+    year.begin(faults.silent_hosts, year.team.orders)
+    assert judge_after(year, TICK, page_of(year, "the job has failed")) == [EARLY_ENDS]
+
+
+def test_a_fault_of_one_key_excuses_no_page_about_another(year):
+    year.begin(faults.missing_key, year.team.orders)
+    assert judge_after(year, TICK, page_of(year, "Key kek-99 is missing")) == [FALSE_PAGES]
+
+
+def test_a_fault_that_the_morning_has_missed_gets_no_other_day(year):
+    year.begin(faults.broken_library, year.team.orders)
+    judge_after(year, next_client_check(year.now) - year.now)
+    year.cloud.timeline.sleep(HOUR)
+    year.aws_replaces_healthy_hsm(year.team.orders)
+    assert judge_after(year, TICK) == [LATE_PAGES]
+
+
+def test_a_fault_excuses_no_page_about_something_else(year):
+    year.begin(faults.broken_library, year.team.orders)
+    assert judge_after(year, TICK, page_of(year, "kek-1 is missing")) == [FALSE_PAGES]
+
+
+@pytest.mark.parametrize(("ticks_before_check", "counts"), [(1, []), (0, [FALSE_PAGES])])
+def test_a_page_may_outlast_its_cure_until_the_check_that_can_prove_it(year, ticks_before_check, counts):
+    fault = year.begin(faults.broken_library, year.team.orders)
+    fault.mend()
+    seconds = next_client_check(year.now) - year.now - ticks_before_check * TICK
+    assert judge_after(year, seconds, page_of(year, fault.name, "reach")) == counts
+
+
 @pytest.mark.parametrize(
-    ("scene", "count"),
-    [
-        (host_is_excused, MISSED_FAULTS),
-        (typing_error_is_shared, FALSE_PAGES),
-        (any_local_closes_local, EARLY_ENDS),
-        (library_is_not_started, MISSED_FAULTS),
-    ],
+    ("has_hsm_left", "seconds", "counts"),
+    [(True, HOUR, []), (False, HOUR, [FALSE_PAGES]), (True, 3 * DAY, [FALSE_PAGES])],
 )
-def test_the_judge_notices_a_fault_of_0_7_0(scene, count, is_put_back, monkeypatch):
-    with working_team() as team:
-        year = Year(team, seed=0)
-        scene(year, monkeypatch.setattr if is_put_back else lambda *_: None)
-        year.live(0.65 * HOUR)
-    assert {verdict[0] for verdict in year.judge.verdicts} == ({count} if is_put_back else set())
+def test_a_page_awaits_a_dismissal_only_after_an_hsm_has_left_during_a_fault(year, has_hsm_left, seconds, counts):
+    orders = year.team.orders
+    fault = year.begin(faults.last_counted_copy, orders)
+    if has_hsm_left:
+        year.aws_replaces_healthy_hsm(orders)
+        year.cloud.timeline.sleep(10 * MINUTE)
+    fault.mend()
+    judge_after(year, HOUR)
+    assert judge_after(year, seconds, page_of(year, "A key may be lost")) == counts
 
 
-def test_the_judge_notices_a_lost_key():
-    with working_team() as team:
-        year = Year(team, seed=0)
-        holder, *others = team.orders.hsms
-        team.orders.lose("kek-1", others)
-        team.cloud.timeline.sleep(HOUR)
-        change(year, team.orders, f"hsm remove {holder} --cluster orders --allow-unequal x --allow-last-copy x")
+def keep_key_on_one(year):
+    holder, *others = year.team.orders.hsms
+    year.team.orders.lose("kek-1", others)
+    return holder
+
+
+def test_the_judge_notices_a_lost_key(year):
+    holder = keep_key_on_one(year)
+    year.cloud.timeline.sleep(HOUR)
+    year.operator.run(f"hsm remove {holder} --cluster orders --allow-unequal x --allow-last-copy x", year.team.orders)
     assert year.judge.counts[LOST_KEYS] == 1
 
 
-@pytest.mark.parametrize(("hours_before_failure", "lost"), [(1, 1), (0, 0)])
-def test_the_judge_excuses_only_a_last_copy_that_no_count_has_shown(hours_before_failure, lost):
-    with working_team() as team:
-        judge = Year(team, seed=0).judge
-        holder, *others = team.orders.hsms
-        team.orders.lose("kek-1", others)
-        team.cloud.timeline.sleep(hours_before_failure * HOUR)
-        team.orders.set_dead(holder, is_dead=True)
-        judge.judge_deletion(team.orders, holder)
-    assert judge.counts[LOST_KEYS] == lost
+def test_a_copy_on_a_dead_hsm_is_none(year):
+    billing = year.team.billing
+    working, dead = billing.hsms
+    billing.set_dead(dead, is_dead=True)
+    year.judge.judge_deletion(billing, working)
+    assert year.judge.counts[LOST_KEYS] == len(billing.items)
 
 
-@pytest.mark.parametrize(("printed", "unnamed"), [("hsm-new is billed", 0), ("No problems", 1)])
-def test_the_judge_notices_an_hsm_that_nobody_has_named(printed, unnamed):
-    with working_team() as team:
-        judge = Year(team, seed=0).judge
-        judge.judge_bill(1, ["hsm-new"], printed)
-    assert judge.counts[UNNAMED_HSMS] == unnamed
+@pytest.mark.parametrize(
+    ("minutes_before_failure", "lacks_another", "count"),
+    [(60, False, LOST_KEYS), (0, False, DECLARED_LOSSES), (60, True, DECLARED_LOSSES)],
+)
+def test_only_a_loss_that_no_count_has_shown_is_counted_apart(year, minutes_before_failure, lacks_another, count):
+    orders = year.team.orders
+    holder = keep_key_on_one(year)
+    if lacks_another:
+        orders.lose("kek-2", [holder])
+    year.cloud.timeline.sleep(minutes_before_failure * MINUTE)
+    orders.set_dead(holder, is_dead=True)
+    year.judge.judge_deletion(orders, holder)
+    assert +year.judge.counts == {count: 1}
+
+
+@pytest.mark.parametrize(
+    ("says", "unnamed"),
+    [("hsm-new is one HSM too many, and is billed", 0), ("hsm-new is unhealthy", 1), ("hsm-old is billed", 1)],
+)
+def test_only_a_line_of_status_about_its_bill_names_an_hsm(year, says, unnamed):
+    year.judge.judge_bill(["hsm-new"], 1, [page_of(year, says, "operation")])
+    assert year.judge.counts[UNNAMED_HSMS] == unnamed
+
+
+def test_status_must_name_as_many_hsms_as_are_too_many(year):
+    year.judge.judge_bill(["hsm-a", "hsm-b"], 2, [page_of(year, "hsm-a is billed", "operation")])
+    assert year.judge.counts[UNNAMED_HSMS] == 1
+
+
+def test_the_loss_of_a_key_that_was_paged_is_never_declared(year):
+    orders = year.team.orders
+    fault = year.begin(faults.last_copy, orders)
+    (holder,) = orders.copies(fault.name)
+    orders.set_dead(holder, is_dead=True)
+    fault.is_paged = True
+    year.judge.judge_deletion(orders, holder)
+    assert year.judge.counts[LOST_KEYS] == 1

@@ -15,7 +15,7 @@ from support.initialization import certificates
 from support.model.client_hosts import ClientHosts
 from support.model.machine import Machine
 from support.model.timeline import MachineClock
-from support.model.true_cluster import USERS, TrueCluster
+from support.model.true_cluster import UNLISTED_OWNER, USERS, TrueCluster
 from support.model.walk import Setting, walking
 from support.sample_cluster import NOW
 
@@ -87,6 +87,15 @@ class Team:
         signed = Certificates(cluster=_cluster_certificate())
         for cluster_id, cluster in self.cloud.held.items():
             self.cloud.held[cluster_id] = replace(cluster, certificates=signed)
+
+    @property
+    def has_old_password(self):
+        return self.secrets.secrets[f"hsm/{USERS[0]}"]["AWSCURRENT"] != ADMIN_PASSWORD
+
+    def store_password(self, *, is_old):
+        """Store the first crypto user's right password, or one that was not stored before."""
+        old_password = f"old-{self.cloud.timeline.now:.0f}"
+        self.secrets.secrets[f"hsm/{USERS[0]}"]["AWSCURRENT"] = old_password if is_old else ADMIN_PASSWORD
 
     def new_host(self, cluster):
         return TrueHost(cluster, self.addresses(cluster, cluster.hsms))
@@ -184,6 +193,7 @@ class Member(Machine):
             customer_ca=self.team.ca_file,
             password=places.pop(USERS[0]),
             passwords=places,
+            count_only_users=(UNLISTED_OWNER,) if self.team.setting.has_unlisted_owner else (),
         )
 
 
@@ -324,8 +334,14 @@ def _library_of(host, sound_library):
 
 
 @contextmanager
-def working_team(seed=0, *, shares_state=True):
-    setting = Setting(seed=seed, shares_state=shares_state, is_late=True, reads_each_hsm=True)
+def working_team(seed=0, *, shares_state=True, reads_each_hsm=True, has_unlisted_owner=False):
+    setting = Setting(
+        seed=seed,
+        shares_state=shares_state,
+        is_late=True,
+        reads_each_hsm=reads_each_hsm,
+        has_unlisted_owner=has_unlisted_owner,
+    )
     with walking(setting) as walk:
         walk.cloud.before_deletion = lambda *_: None
         yield Team(walk, setting)

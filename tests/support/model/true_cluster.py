@@ -52,6 +52,10 @@ class TrueHsm:
     is_cut_off: bool = False
     """Whether the client host cannot reach it."""
 
+    def is_measured(self, at):
+        """Whether it had joined by then, and CloudWatch had begun to get its values."""
+        return max(self.counts[0][0], self.measured_from) <= at
+
     def shelf(self, name):
         return self.keys if is_key(name) else self.users
 
