@@ -15,6 +15,9 @@ from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.summary import JournalSummary
 
+HOLD_SET = "hold-set"
+"""The kind of a hold's record in the journal."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:

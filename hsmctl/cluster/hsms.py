@@ -32,6 +32,7 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import NotAccepted, Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.change.storage import HOLD_SET, HoldsUnread
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
@@ -56,7 +57,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     with_final_size,
     with_old_addresses,
 )
-from hsmctl.cluster.rules.orders import UnansweredOrder, has_last_order_failed, unanswered_orders
+from hsmctl.cluster.rules.orders import HELD_FOR_KEYS, UnansweredOrder, has_last_order_failed, unanswered_orders
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
@@ -65,8 +66,6 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
-from hsmctl.sync.removing.holds import ClusterHolds
-from hsmctl.sync.rules.advice.situation import HELD_FOR_KEYS
 
 T = TypeVar("T")
 
@@ -391,9 +390,19 @@ class Hsms(Service):
         }
         if has_last_order_failed(results["cluster_id"], self.connection.operations.current(), self.clock.now()):
             before[_FOLLOWS_FAILURE] = "yes"
-        if self.use(ClusterHolds).is_held_for_keys(results["cluster_id"]):
+        if self._is_held_for_keys(results["cluster_id"]):
             before[HELD_FOR_KEYS] = "yes"
         return before
+
+    def _is_held_for_keys(self, cluster_id: str) -> bool:
+        """Return whether the cluster is known to have a hold that was set while its keys differed."""
+        last_holds = (record for record in self.journal.summary().records if record["kind"] == HOLD_SET)
+        if not any(hold.get("cluster") == cluster_id and hold.get("for_keys") for hold in last_holds):
+            return False
+        try:
+            return self.connection.holds.of(cluster_id) is not None
+        except HoldsUnread:
+            return False
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create an HSM, unless the zone already has the wanted number.

@@ -19,6 +19,8 @@ from hsmctl.state.rules.roster import Roster
 
 FAILURE_COUNTS_FOR = timedelta(days=1)
 """For how long a failed order says something about the next; its cause may be temporary."""
+HELD_FOR_KEYS = "held_for_keys"
+"""What the order of an HSM records if the cluster is on hold because its keys differ."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

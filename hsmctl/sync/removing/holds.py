@@ -9,11 +9,10 @@ from getpass import getuser
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import AlreadyExists, NotFound, UsageError
-from hsmctl.change.storage import Hold, HoldsUnread
+from hsmctl.change.storage import HOLD_SET, Hold, HoldsUnread
 from hsmctl.connection import Service
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.rules.advice.situation import HOLD_SET
 from hsmctl.sync.rules.verdict import SyncVerdict
 
 
@@ -71,16 +70,6 @@ class ClusterHolds(Service):
         for_keys = self._keys_differ(hold.cluster_id)
         self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
         self.connection.holds.put(hold)
-
-    def is_held_for_keys(self, cluster_id: str) -> bool:
-        """Return whether the cluster is known to have a hold that was set while its keys differed."""
-        last_holds = (record for record in self.journal.summary().records if record["kind"] == HOLD_SET)
-        if not any(hold.get("cluster") == cluster_id and hold.get("for_keys") for hold in last_holds):
-            return False
-        try:
-            return self.connection.holds.of(cluster_id) is not None
-        except HoldsUnread:
-            return False
 
     def _keys_differ(self, cluster_id: str) -> bool:
         """Return whether the cluster's stored history shows that its keys differ between HSMs.

@@ -28,9 +28,10 @@ from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
-from hsmctl.change.storage import Hold
+from hsmctl.change.storage import HOLD_SET, Hold
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion, hsm_deletions
+from hsmctl.cluster.rules.orders import HELD_FOR_KEYS
 from hsmctl.cluster.rules.parking import return_from_parking
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
@@ -47,10 +48,6 @@ from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, Remov
 from hsmctl.sync.rules.removing.listed_copies import is_at_risk, without_outdated_holders
 
 _HSM_ID = re.compile(r"\bhsm-[a-z2-7]{11,16}\b")
-HOLD_SET = "hold-set"
-"""The kind of a hold's record in the journal."""
-HELD_FOR_KEYS = "held_for_keys"
-"""What the order of an HSM records if the cluster is on hold because its keys differ."""
 EVIDENCE_SAVED = "evidence_saved"
 """The detail of an observation that has the path of a file for AWS Support."""
 READING_FAILED = "reading_failed"
