@@ -119,7 +119,7 @@ class OperationEntry:
 
     @property
     def began(self) -> datetime | None:
-        """Return when it was started."""
+        """Return when it was started, or last resumed here."""
         if self.run:
             return self.run.began
         if self.journaled:
@@ -285,7 +285,7 @@ def log_lines(entry: OperationEntry) -> Iterator[Spans]:
 def operation_facts(entry: OperationEntry) -> Iterator[Fact]:
     """Return who started it and when, and the ids it has created or found."""
     yield "ID", entry.journal_id
-    yield "Started", instant(entry.began)
+    yield "Started", instant(entry.journaled.started_at if entry.journaled else entry.began)
     yield "Cluster", entry.plan.cluster_id or ""
     yield "Region", entry.plan.region
     if entry.journaled is not None:

@@ -121,7 +121,7 @@ def test_a_user_need_not_be_listed_if_counts_show_no_other_keys(world):
     hold_keys(world, *world.keys_of_cli[:2])
     ran = world.run("sync check --require-keys", world.context())
     assert ran.code == 0
-    assert "AWS counts no keys of payments." in ran.out
+    assert "By AWS's counts, no key belongs to payments." in ran.out
     world.estate.keys = {}
     assert world.run("sync check --require-keys", world.context()).code == 6
 

@@ -190,7 +190,7 @@ class CoverageReport:
         if scope.complete and scope.unseen_keys:
             return f"{_count_surplus(scope.unseen_keys)}."
         if scope.complete and scope.unlisted:  # the count is some minutes old
-            return f"AWS counts no keys of {user_names(scope.unlisted_users)}."
+            return f"By AWS's counts, no key belongs to {user_names(scope.unlisted_users)}."
         if self.evidence.has_all_key_counts:
             return scope.uncovered_sentence("compared by count")
         return scope.uncovered_sentence()
