@@ -87,10 +87,8 @@ def test_a_blocked_client_goes_to_green():
         assert not files.group_rules.exists()
 
         _follow(terminal, until="✓ (ALLOWED|REACHED)")  # the step after the repair is the test
-        terminal.press("c")
-        terminal.sees("✓ REACHED")
-        terminal.press("1")
-        terminal.sees("Key sync")
+        _press_past_a_late_plan(terminal, "c", until="✓ REACHED")
+        _press_past_a_late_plan(terminal, "1", until="Key sync")
         _follow(terminal, until="✓ HEALTHY")
 
         terminal.sees("✓ Network", r"✓ app1[^│]*3/3 reached")
@@ -132,6 +130,16 @@ def _lab(terminal):
 
 def _missing_key(files, hsm_id):
     return {value for label, value, _ in keys_of_hsm(files, hsm_id) if label == b"db-kek-000"}
+
+
+def _press_past_a_late_plan(terminal, key, until):
+    """The plan of an `f` too many may open only now, and take the key."""
+    terminal.press(key)
+    if _WINDOW.search(terminal.sees(f"{until}|{_WINDOW.pattern}")):
+        terminal.press("Escape")
+        terminal.sees(rf"(?s)\A(?!.*{_WINDOW.pattern})")
+        terminal.press(key)
+    terminal.sees(until)
 
 
 def _follow(terminal, until):

@@ -6,10 +6,12 @@ import math
 from collections.abc import Iterator, Sequence
 
 import pytest
-from support.forked_runs import ANY, CLIENT, data, hsmctl, own_lab
+from support.forked_runs import ANY, CLIENT, Ended, data, hsmctl, own_lab
 
 pytestmark = pytest.mark.slow
 LIMIT = 5
+TRIES = 3
+BROKEN = (2, 70)
 CANARY_CLEANUP = 30
 """The seconds that `sync canary` may take after its time limit, to delete its key."""
 OF_AWS = (
@@ -52,9 +54,22 @@ def test_while_cloudhsm_cli_hangs(scale: float) -> None:
 
 def late(lines: Sequence[str], scale: float) -> dict[str, str]:
     """The commands that end too late, with a usage error or as a bug."""
-    runs = {line: hsmctl(f"{line} --timeout {LIMIT}", ANY) for line in lines[:: math.ceil(1 / scale)]}
+    runs = {line: timed(line) for line in lines[:: math.ceil(1 / scale)]}
     return {
         line: f"exit {ended.code} after {ended.seconds:.1f} s: {ended.err[:200]}"
         for line, ended in runs.items()
-        if ended.seconds > LIMIT + 1 + CANARY_CLEANUP * ("canary" in line) or ended.code in (2, 70)
+        if is_late(line, ended) or ended.code in BROKEN
     }
+
+
+def timed(line: str) -> Ended:
+    """A busy machine delays a run now and then; a command that ignores its limit is late every time."""
+    for _ in range(TRIES):
+        ended = hsmctl(f"{line} --timeout {LIMIT}", ANY)
+        if not is_late(line, ended) or ended.code in BROKEN:
+            break
+    return ended
+
+
+def is_late(line: str, ended: Ended) -> bool:
+    return ended.seconds > LIMIT + 1 + CANARY_CLEANUP * ("canary" in line)

@@ -143,6 +143,10 @@ def start(work: Callable[[], int], operator: Operator | None = None, seconds: fl
     def wait() -> Ended:
         try:
             shown = _watch(child, master, operator, began + seconds)
+        except BaseException:
+            out.close()  # or a later test fails with a ResourceWarning
+            err.close()
+            raise
         finally:
             os.kill(child, signal.SIGKILL)  # only a child that timed out or was interrupted is still running
             _, status, used = os.wait4(child, 0)

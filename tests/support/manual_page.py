@@ -27,7 +27,6 @@ from hsmctl.base.manual_pages import manual_text
 
 PASSPHRASE = "of the CA key"
 """What the reader types when openssl asks."""
-_SECONDS = 120
 _STEP = re.compile(r"```(?P<language>\w*)\n(?P<block>.*?)```|`(?P<inline>hsmctl\s[^`]+)`", re.S)
 _EXAMPLE_INSTANCES = {
     "app1": "i-0a1b2c3d4e5f60718",
@@ -137,7 +136,7 @@ class ManualPage:
             if self._policies:
                 self._policies.enforce()
 
-        ended = hsmctl(shlex.join(words), (code,), operator=self._operator, prepare=prepare, seconds=_SECONDS)
+        ended = hsmctl(shlex.join(words), (code,), operator=self._operator, prepare=prepare)
         if self._policies:
             assert not self._policies.denied, line
             if "iam policy" in line:
