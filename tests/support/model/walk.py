@@ -218,6 +218,7 @@ class Walk:
         if self._can_show_health(scene.cluster) and not wrong_items(scene.cluster) | arguably_lost(scene.cluster):
             self.situations["a walk ended in health"] += 1
             alarms = [line for line in lines if line.is_alarm and line.is_about_sync]
+            alarms = [line for line in alarms if not _awaits_dismissal(line, scene.cluster)]
             assert not alarms, f"an alarm outlives all faults: on {scene.machine.name}, {alarms}"
 
     def _follow_hints(self, cluster_id):
@@ -247,6 +248,12 @@ class _InlineThread:
 
     def __init__(self, *, target, args=(), daemon):
         self.start = lambda: target(*args)
+
+
+def _awaits_dismissal(line, cluster):
+    """An HSM that left while it was out of step may have had a key of a user whose keys nobody can list."""
+    is_doubt = line.severity == "unknown" and "was out of step with the others" in line.says
+    return is_doubt and line.about in cluster.former_hsms and cluster.key_makers != OWNERS
 
 
 @contextmanager
