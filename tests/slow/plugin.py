@@ -14,6 +14,7 @@ LONGEST = (
     "test_busy_lab.py",
     "test_routine_on_busy_lab.py",
     "test_scheduled_on_busy_lab.py",
+    "test_hardening.py",
     "test_posture_fixes.py",
     "test_key_and_user_faults.py",
     "test_killed_changes.py",
