@@ -95,7 +95,7 @@ BUGS = {
         "sync/evidence/evidence_check.py",
         "if finding.is_new and not (left_ids and has_failed_hsm_left(left_ids, problem.found_in.at)):",
         "if finding.is_new:",
-        LATE_PAGES,
+        EARLY_ENDS,
         "new_key_dies",
     ),
     "a refused password outlives its correction": Bug(
@@ -106,12 +106,13 @@ BUGS = {
         "keys",
         "was refused",
     ),
-    "a planned parking alarms": Bug(
+    "what a running change has planned alarms": Bug(
         "cluster/rules/planned_change.py",
         "if operation.plan.noun not in _NOUNS:",
         "if True:",
         FALSE_PAGES,
-        "hsm",
+        "reach",
+        "is outdated",
     ),
     "a server's own fault is kept from the team": Bug(
         "state/rules/ownership.py",
