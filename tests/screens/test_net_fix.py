@@ -111,6 +111,22 @@ async def test_panels_appear_only_with_content(tmp_path):
         await stage.sees("Tests from app1", "Notes on app1")
 
 
+async def test_among_the_tests_an_untested_path_gets_no_tick(tmp_path):
+    world = healthy()
+    world.prober = ProbingHost()
+    world.prober.answer = ProbeAnswer.OPEN_TLS_SERVER
+    async with staged(world.hsmctl(world.context, folder=tmp_path), (120, 40), every=NEVER) as stage:
+        await stage.press("n")
+        await stage.sees("Path app1")
+        await stage.press("c")
+        await stage.sees("Tests from app1")
+        await stage.settle()
+        selection = stage.app.current_screen._selection
+        untested = replace(selection.reachability, answers={}, past_tests={})
+        assert selection._test_mark(selection.pair).glyph == "✓"
+        assert selection._replace(reachability=untested)._test_mark(selection.pair).glyph == "?"
+
+
 async def test_an_enlarged_cause_outlasts_a_new_reading():
     world = healthy()
     FAULTS["net-acl-replies"](world)

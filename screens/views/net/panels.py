@@ -10,6 +10,7 @@ from typing import NamedTuple
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.finding import PairResult
 from hsmctl.screens.state.content.reachability import PathsOfClient, Reachability
@@ -63,6 +64,11 @@ class Selection(NamedTuple):
             return pairs
         return []
 
+    def _test_mark(self, pair: PairResult) -> Mark:
+        """A path that the configuration allows gets no tick here until it was tested."""
+        is_tested = self.reachability.answer(pair) or self.reachability.past_test(pair)
+        return self.reachability.mark(pair) if is_tested else Mark.UNPROVEN
+
     def test_lines(self, room: Size) -> Sequence[Spans]:
         """Return the client's test of each HSM, worst first and in as many columns as fit; nothing without a test."""
         reachability = self.reachability
@@ -70,9 +76,7 @@ class Selection(NamedTuple):
         pairs = self.tested_pairs()
         if not pairs:
             return ()
-        marks = {
-            pair.hsm: sign_of(hsm_subject(pair.hsm), self.known_problems, reachability.mark(pair)) for pair in pairs
-        }
+        marks = {pair.hsm: sign_of(hsm_subject(pair.hsm), self.known_problems, self._test_mark(pair)) for pair in pairs}
         pairs.sort(key=lambda pair: rank(marks[pair.hsm]))
         addresses = {
             name: (hsm.address6 if self.paths.family == 6 else hsm.address) or "" for name, hsm in hsms.items()
