@@ -18,7 +18,8 @@ from support.model.last_copies import (
     waits,
 )
 from support.model.timeline import DAY, HOUR, MINUTE
-from support.model.walk import walking
+from support.model.true_cluster import OWNERS
+from support.model.walk import Setting, Step, violation, walking
 
 from hsmctl.base.errors import ExitCode
 
@@ -42,6 +43,29 @@ def test_what_status_has_counted_may_be_lost_with_the_hsm(event, what, end):
         status(scene)
         is_replaced(scene)
         assert f"{what} may be lost: {scene.faulty} counted more" in status(scene)
+
+
+def test_equal_totals_are_not_called_a_surplus_because_of_a_key_that_was_copied_unseen():
+    setting = Setting(
+        seed=10,
+        reads_each_hsm=True,
+        is_late=True,
+        changes_an_hour=12,
+        owners=(OWNERS, OWNERS),
+        minutes_ahead=(0, 4),
+        has_unlisted_owner=True,
+    )
+    steps = [
+        Step("wait_minutes", 308),
+        Step("lose_key", 615, machine=1),
+        Step("remove_hsm", 327, machine=1),
+        Step("repair_cluster", 414),
+        Step("lose_user", 890),
+        Step("wait_minutes", 170),
+        Step("remove_hsm", 410, machine=1),
+        Step("replace_hsm_outside", 303),
+    ]
+    assert violation(setting, steps, monitors_every=40) == ""
 
 
 def test_the_printed_dismissal_ends_it():

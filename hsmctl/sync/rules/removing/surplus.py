@@ -86,7 +86,7 @@ def surplus_observation(hsms: Iterable[LeavingHsm], now: datetime) -> Observatio
         stored = open_surpluses(hsm.decision.problems).get(hsm.hsm_id)
         copies = [] if hsm.has_equal_counts and not hsm.has_failed else hsm.for_repair(hsm.copies_at_risk())
         if unnamed_copies := [copy for copy in copies if not _has_own_problem(copy, hsm)]:
-            finding = _finding(hsm, unnamed_copies)
+            finding = _finding(hsm, unnamed_copies, was_counted=bool(stored and _details(stored).is_counted))
             if stored is None or stored.finding.details != finding.details:
                 findings.append(finding)
         elif stored and (any(copy.surplus or copy.is_user for copy in copies) or _was_compared(hsm, _details(stored))):
@@ -109,12 +109,14 @@ def _was_compared(hsm: LeavingHsm, stored: _Details) -> bool:
     return not hsm.doubt and bool(hsm.decision.staying_ids) and (has_user_counts or not stored.has_user)
 
 
-def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk]) -> StoredFinding:
+def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], *, was_counted: bool) -> StoredFinding:
     has_ended = hsm.last_counted_at != NEVER and hsm.decision.now - hsm.last_counted_at > FRESH
+    # With equal totals, a surplus only follows from a key that it once lacked, and that may have been copied since.
+    is_inferred = hsm.has_missed_key and not (hsm.totals.surplus or hsm.has_failed or was_counted)
     details = _Details(
         has_key=not all(copy.is_user for copy in copies),
         has_user=any(copy.is_user for copy in copies),
-        is_counted=not all(copy.has_missed_key for copy in copies),
+        is_counted=any(copy.is_user or not (copy.has_missed_key or is_inferred) for copy in copies),
         counted_until=hsm.last_counted_at if has_ended and hsm.has_failed else None,
     )
     subject = Subject(Topic.TOKENS, f"{SURPLUS} {hsm.hsm_id}")
