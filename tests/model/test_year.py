@@ -161,6 +161,22 @@ def test_status_must_name_as_many_hsms_as_are_too_many(year):
     assert year.judge.counts[UNNAMED_HSMS] == 1
 
 
+@pytest.mark.parametrize(
+    ("make", "minutes", "count"),
+    [
+        (faults.last_counted_copy, 3, DECLARED_LOSSES),
+        (faults.last_counted_copy, 6, LOST_KEYS),
+        (faults.last_copy, 3, LOST_KEYS),
+    ],
+)
+def test_with_a_working_hsm_only_the_very_recent_loss_of_a_counted_key_is_declared(year, make, minutes, count):
+    orders = year.team.orders
+    (holder,) = orders.copies(make(year, orders).name)
+    year.cloud.timeline.sleep(minutes * MINUTE)
+    year.judge.judge_deletion(orders, holder)
+    assert +year.judge.counts == {count: 1}
+
+
 def test_the_loss_of_a_key_that_was_paged_is_never_declared(year):
     orders = year.team.orders
     fault = year.begin(faults.last_copy, orders)

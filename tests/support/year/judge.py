@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import NamedTuple
 
+from support.model.cloudwatch import LATEST
 from support.model.timeline import DAY, MINUTE
-from support.model.true_cluster import is_key
+from support.model.true_cluster import UNLISTED_OWNER, is_key
 from support.year.troubles import CHECKS, CRON, EXPORTER, NEVER, TICK, Fault
 
 FALSE_PAGES = "false pages"
@@ -159,7 +160,7 @@ class YearJudge:
             if hsm_id not in holders or holders & {*cluster.reached} - {hsm_id}:
                 continue
             was_paged = any(fault.is_paged for fault in self.faults if (fault.cluster, fault.name) == (cluster, name))
-            if _is_declared(cluster, name, hsm_id) and not was_paged:
+            if _is_declared(cluster, name, hsm_id, self._timeline.now) and not was_paged:
                 self.counts[DECLARED_LOSSES] += 1
             else:
                 self._count(LOST_KEYS, "deletion", f"{name} with {hsm_id}")
@@ -177,11 +178,15 @@ class YearJudge:
         self.verdicts.append(Verdict(count, kind, round(self._timeline.now / DAY, 3), evidence))
 
 
-def _is_declared(cluster, name, hsm_id):
-    """`limits.md` declares two losses with a silent HSM: its counts were equal, or the others lost the key later."""
+def _is_declared(cluster, name, hsm_id, now):
+    """Return whether `limits.md` declares this loss.
+
+    With a silent HSM, its counts were equal, or the others lost the key later. With a working one, the key is only
+    counted, and the others have lost it so recently that no count can have arrived.
+    """
     hsm = cluster.hsms[hsm_id]
     if not hsm.is_dead:
-        return False
+        return cluster.owners.get(name) == UNLISTED_OWNER and now - cluster.harmed_at.get(name, -NEVER) <= LATEST
     died_at = min(at for at, counts in hsm.counts if counts is None)
     counts_before = [_count_before(other, name, died_at) for other in cluster.hsms.values() if not other.is_dead]
     has_no_surplus = _count_before(hsm, name, died_at) <= max(counts_before, default=0)
