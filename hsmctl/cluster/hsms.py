@@ -32,7 +32,7 @@ from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.interlock import UNCHECKED_WAIVER, SafetyCheck
 from hsmctl.change.rules.operation import NotAccepted, Operation, OperationFailed, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
-from hsmctl.change.storage import HOLD_SET, HoldsUnread
+from hsmctl.change.storage import HOLD_SET
 from hsmctl.cluster.hsm_quota import HsmQuota
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.client_ownership import ownership
@@ -401,7 +401,7 @@ class Hsms(Service):
             return False
         try:
             return self.connection.holds.of(cluster_id) is not None
-        except HoldsUnread:
+        except HsmctlError:  # it only labels the order, which may be urgent
             return False
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:

@@ -257,6 +257,25 @@ def test_an_hsm_for_a_missing_key_is_needed_while_keys_differ_although_aws_has_r
         assert "too many" not in scene.run("status orders -o json").out
 
 
+def test_a_size_that_is_asked_for_during_a_hold_for_keys_is_wanted():
+    with with_fault(lacks_key, "plain") as scene:
+        scene.run("sync check orders")
+        scene.run("sync hold set orders --reason keys")
+        assert scene.change("cluster scale orders --to 4").code == ExitCode.OK
+        let_aws_copy_key(scene)
+        assert scene.run("status orders").code == ExitCode.OK
+
+
+def test_an_hsm_that_has_taken_the_faulty_ones_place_is_never_too_many():
+    with with_fault(lacks_key, "plain") as scene:
+        add_during_hold(scene, ZONES[1:2])
+        let_aws_copy_key(scene)
+        assert scene.change(f"hsm remove {scene.faulty} --cluster orders").code == ExitCode.OK
+        scene.cloud.add_hsm(scene.cluster.cluster_id, ZONES[0])
+        scene.cloud.timeline.sleep(HOUR)
+        assert "too many" not in scene.run("status orders -o json").out
+
+
 def test_an_hsm_that_is_added_during_another_hold_is_wanted():
     with with_fault(lambda _: None, "plain") as scene:
         add_during_hold(scene, ZONES[:1])

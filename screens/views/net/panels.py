@@ -10,7 +10,7 @@ from typing import NamedTuple
 from textual.geometry import Size
 
 from hsmctl.aws.cluster import Cluster
-from hsmctl.base.marks import Mark
+from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.finding import PairResult
 from hsmctl.screens.state.content.reachability import PathsOfClient, Reachability
@@ -67,7 +67,8 @@ class Selection(NamedTuple):
     def _test_mark(self, pair: PairResult) -> Mark:
         """A path that the configuration allows gets no tick here until it was tested."""
         is_tested = self.reachability.answer(pair) or self.reachability.past_test(pair)
-        return self.reachability.mark(pair) if is_tested else Mark.UNPROVEN
+        mark = self.reachability.mark(pair)
+        return Mark.UNPROVEN if mark.tone is Tone.GOOD and not is_tested else mark
 
     def test_lines(self, room: Size) -> Sequence[Spans]:
         """Return the client's test of each HSM, worst first and in as many columns as fit; nothing without a test."""

@@ -41,7 +41,9 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
     size = len(existing_hsms(situation.cluster))
     reporting_by_id = {hsm.hsm_id: hsm for hsm in reporting}
     for purchase in situation.purchases:
-        if not (purchase.faulty_id and purchase.original) or (purchase.is_for_keys and not reporting):
+        if not (purchase.faulty_id and purchase.original):
+            continue
+        if purchase.is_for_keys and (not reporting or _has_taken_place(purchase, situation)):
             continue
         successor = _successor(purchase, situation) or reporting_by_id.get(purchase.faulty_id)
         bought = _bought_hsm(purchase, successor, situation) if successor else None
@@ -53,6 +55,12 @@ def left_over_hsms(situation: Situation, reporting: Sequence[Hsm] = ()) -> Itera
                 is_of_repair=bool(purchase.replaces),
                 is_for_keys=purchase.is_for_keys,
             )
+
+
+def _has_taken_place(purchase: Purchase, situation: Situation) -> bool:
+    """Return whether hsmctl has since deleted an HSM from before the fault, which ends a repair in single steps."""
+    bought_ids = {other.hsm_id for other in situation.purchases if other.began == purchase.began}
+    return not situation.actions.deleted_ids.isdisjoint({*purchase.original} - bought_ids)
 
 
 def _ordered_size(purchase: Purchase, situation: Situation) -> int:

@@ -30,7 +30,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.change.storage import HOLD_SET, Hold
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmDeletion, hsm_deletions
+from hsmctl.cluster.rules.hsm_steps import FinalSize, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.orders import HELD_FOR_KEYS
 from hsmctl.cluster.rules.parking import return_from_parking
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
@@ -134,7 +134,8 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     named_ids = (hsm_id for hsm_id in (*purchase.beside, *purchase.original) if hsm_id in reasons)
                     departed_ids = iter(_HSM_ID.findall(reasons))  # AWS can replace it before a resume
                     purchase = replace(purchase, added_for=next(named_ids, next(departed_ids, "")))
-                    if HELD_FOR_KEYS in record.before and purchase.beside and not purchase.added_for:
+                    is_for_keys = HELD_FOR_KEYS in record.before and not _states_size(operation.plan)
+                    if is_for_keys and purchase.beside and not purchase.added_for:
                         purchase = replace(purchase, added_for=purchase.beside[0], is_for_keys=True)
                 purchases.setdefault(operation.target, []).append(purchase)
     changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
@@ -150,6 +151,11 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
         )
         for cluster_id in {*holds, *(operation.target for operation in operations)}
     }
+
+
+def _states_size(plan: Plan) -> bool:
+    """Return whether the operator has asked for a size, as with `cluster scale`."""
+    return any(FinalSize.of(step.inputs).total is not None for step in plan.steps)
 
 
 def repaired_hsm(plan: Plan) -> HsmDeletion | None:

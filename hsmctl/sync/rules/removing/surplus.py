@@ -25,7 +25,7 @@ from hsmctl.base.text_format import list_names
 from hsmctl.base.typed_json import read_as
 from hsmctl.cluster.rules.count_gaps import FRESH
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.state.rules.observation import NEVER, Observation, Scope, Sighting, StoredFinding, Subject, Topic
+from hsmctl.state.rules.observation import NEVER, Observation, Scope, Sighting, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -41,6 +41,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     format_minute,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.unlisted_owners import lacked_keys
 from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
 
@@ -111,8 +112,7 @@ def _was_compared(hsm: LeavingHsm, stored: _Details) -> bool:
 
 def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], *, was_counted: bool) -> StoredFinding:
     has_ended = hsm.last_counted_at != NEVER and hsm.decision.now - hsm.last_counted_at > FRESH
-    # With equal totals, a surplus only follows from a key that it once lacked, and that may have been copied since.
-    is_inferred = hsm.has_missed_key and not (hsm.totals.surplus or hsm.has_failed or was_counted)
+    is_inferred = _rests_on_unlisted_key(hsm) and not was_counted
     details = _Details(
         has_key=not all(copy.is_user for copy in copies),
         has_user=any(copy.is_user for copy in copies),
@@ -128,6 +128,13 @@ def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], *, was_counted: bool
         cause=SURPLUS,
         details=json_value(details),
     )
+
+
+def _rests_on_unlisted_key(hsm: LeavingHsm) -> bool:
+    """Return whether its total is equal, and the key that it once lacked can no longer be listed, so may be back."""
+    unlisted = {keys_of(owner) for owner in hsm.decision.unlisted_owners or ()}
+    lacked = {problem.finding.subject for problem in lacked_keys(hsm.decision.problems, hsm.hsm_id)}
+    return bool(lacked) and lacked <= unlisted and not hsm.totals.surplus
 
 
 def _details(problem: OpenProblem) -> _Details:
