@@ -59,7 +59,9 @@ _FILLER = re.compile(
 )
 _ENDING = r"(?:ions?|ing|i?e[sd]|ures?|als?|[esy])"
 _ABBREVIATION = 2
-"""A word of up to this length matches no longer word: CI is not the beginning of CIDR."""
+"""A word of up to this length has no ending but its plural."""
+_SHORT_WORD = 3
+"""A word of up to this length matches no longer word: CI is not the beginning of CIDR, nor out of output."""
 _HEADING = re.compile(r"^(#{1,3}) (.+)\n", re.MULTILINE)
 _CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 _LINK = re.compile(r"\[([^\]]+)\]\(([^)]+)\)")
@@ -115,7 +117,7 @@ class _SearchWord:
         own_form = _with_any_ending(stem)
         synonyms = [synonym for group in _SYNONYMS if stem in map(_stem, group) for synonym in group]
         related_forms = [own_form, *(_with_any_ending(_stem(synonym)) for synonym in synonyms)]
-        if len(word) > _ABBREVIATION:
+        if len(word) > _SHORT_WORD:
             related_forms += [re.escape(word), f"un{own_form}"]
         self._typed = re.compile(rf"(?<![^\W_]){re.escape(word)}s?(?![^\W_])", re.IGNORECASE)
         self._any_ending = re.compile(rf"(?<![^\W_]){own_form}", re.IGNORECASE)

@@ -1,17 +1,18 @@
 """Reads the Markdown pages of the manual in `hsmctl/manual`, which `hsmctl help NAME` shows.
 
-NAME is a page, or one of the `SECTIONS` of a page that can be shown on their own.
+NAME is a page, one of the `SECTIONS` that have a name of their own, or the heading of any section.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 MANUAL = Path(__file__).parents[1] / "manual"
 DEVELOPER_PAGES = ("maintaining", "architecture", "recipes", "releasing")
+_HEADING_OR_CODE = re.compile(r"^```.*?^```|^(#{1,3}) ([^\n]+)", re.MULTILINE | re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,38 @@ def manual_text(name: str) -> str:
     if name not in SECTIONS:
         return (MANUAL / f"{name}.md").read_text(encoding="utf-8")
     section = SECTIONS[name]
-    _, _, rest = manual_text(section.page).partition(f"\n## {section.heading}\n")
-    body, _, _ = rest.partition("\n## ")
-    body = re.sub(r"(?m)^##", "#", body).strip()
-    return f"# {section.heading}\n\n{body}\n\nThis is a section of `hsmctl help {section.page}`.\n"
+    return _section_texts(section.page)[anchor(section.heading)]
+
+
+def section_named(words: str) -> str | None:
+    """Return the Markdown of the section that these words name: a page and a heading, or a heading that no other has.
+
+    A single word names no section, since it is more likely a subject to search for.
+    """
+    name = anchor(words)
+    found = [
+        text
+        for page in page_names()
+        for heading, text in _section_texts(page).items()
+        if name in (heading, f"{page}-{heading}")
+    ]
+    return found[0] if len(found) == 1 and "-" in name else None
+
+
+def _section_texts(page: str) -> dict[str, str]:
+    """Return each section of a page as a page of its own, by its anchor. Of equal headings, the first counts."""
+    texts: dict[str, str] = {}
+    for level, heading, body in _split_into_sections(manual_text(page)):
+        raised_body = re.sub(rf"(?m)^#{{{level}}}#", "##", body).strip()
+        ending = f"\nThis is a section of `hsmctl help {page}`.\n" if level > 1 else ""
+        texts.setdefault(anchor(heading), f"# {heading}\n\n{raised_body}\n{ending}")
+    return texts
+
+
+def _split_into_sections(markdown: str) -> Iterator[tuple[int, str, str]]:
+    """Yield the level, the heading and the text of each section, with its subsections."""
+    headings = [match for match in _HEADING_OR_CODE.finditer(markdown) if match[1]]
+    for number, heading in enumerate(headings):
+        level = len(heading[1])
+        ends = (later.start() for later in headings[number + 1 :] if len(later[1]) <= level)
+        yield level, heading[2], markdown[heading.end() : next(ends, len(markdown))]

@@ -19,7 +19,11 @@ from hsmctl.cli.table import USUAL_WIDTH
 
 def show_page(session: Session, name: str) -> int:
     """Print a page of the manual, or a named section."""
-    text = manual_text(name)
+    return show_markdown(session, manual_text(name))
+
+
+def show_markdown(session: Session, text: str) -> int:
+    """Print a part of the manual."""
     if session.out.stdout.isatty():
         from hsmctl.cli.markdown_text import render_markdown
 

@@ -8,7 +8,7 @@ from hsmctl.app.manual_search import search_manual
 from hsmctl.base.errors import ExitCode
 
 TASKS = {
-    "users: Unlock a user": ["locked", "user locked out", "wrong password"],
+    "users: Unlock a user": ["locked", "locked out", "user locked out", "wrong password"],
     "users: Manage an application's password": ["leaked password"],
     "hardening: An admin forgot the password": ["forgotten admin password"],
     "hardening: A key file is lost": ["lost mfa"],
@@ -38,13 +38,43 @@ TASKS = {
 }
 
 
+def helped(typed):
+    return hsmctl(World(), "help", *typed.split()).out
+
+
 def found(typed):
     return [f"{match.page}: {match.heading}" for match in search_manual(typed.split())]
 
 
 @pytest.mark.parametrize(("typed", "task"), [(typed, task) for task, phrases in TASKS.items() for typed in phrases])
 def test_the_task_comes_first(typed, task):
-    assert hsmctl(World(), "help", *typed.split()).out.splitlines()[0] == task
+    assert found(typed)[0] == task
+
+
+@pytest.mark.parametrize("typed", ["locked", "CA expiry", "ssh", "old backup", "access denied"])
+def test_the_printed_command_opens_the_first_match(typed):
+    first_match, *_, last_line = helped(typed).splitlines()
+    section = helped(last_line.removeprefix("Read a section with: hsmctl help "))
+    assert section.splitlines()[0] == f"# {first_match.partition(': ')[2]}"
+
+
+@pytest.mark.parametrize("typed", ["Unlock a user", "users: Unlock a user", "unlock-a-user"])
+def test_a_heading_opens_its_section(typed):
+    assert helped(typed).startswith("# Unlock a user\n")
+
+
+def test_a_section_has_its_subsections_and_ends_before_the_next():
+    headings = [line for line in helped("watch certificates").splitlines() if line.startswith("#")]
+    assert headings == ["# Watch certificates", "## If the cluster's certificate or CA expires"]
+
+
+@pytest.mark.parametrize("typed", ["locks", "if it stops"])
+def test_a_single_word_or_a_common_heading_is_searched_for(typed):
+    assert "Read a section with" in helped(typed)
+
+
+def test_a_script_gets_the_matches_of_a_heading():
+    assert "help.search@1" in helped("unlock a user -o json")
 
 
 @pytest.mark.parametrize("word", ["firewall", "cron", "quorum", "upgrade"])

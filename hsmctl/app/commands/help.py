@@ -1,6 +1,6 @@
 """The command `help`, which shows pages of the manual, help texts of commands, and JSON schemas.
 
-A topic is a page of the manual, or a section that has a name of its own. Words that name neither a topic nor a command
+A topic is a page of the manual, or a section that has a name of its own. Words that name no topic, command or heading
 are searched for in the manual.
 """
 
@@ -17,9 +17,10 @@ import click
 from hsmctl.app.manual_search import ManualMatch, search_manual
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
-from hsmctl.base.manual_pages import DEVELOPER_PAGES, MANUAL, SECTIONS, manual_text, page_names
+from hsmctl.base.manual_pages import DEVELOPER_PAGES, MANUAL, SECTIONS, anchor, manual_text, page_names, section_named
 from hsmctl.base.settings.values import did_you_mean
-from hsmctl.cli.manual import show_page, show_text
+from hsmctl.cli.manual import show_markdown, show_page, show_text
+from hsmctl.cli.output import Format
 from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrap_words
 from hsmctl.cli.verb import verb
@@ -84,6 +85,9 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
     try:
         help_text = _help_of_command(topic)
     except UsageError:
+        is_for_people = session.out.format in (Format.TABLE, Format.WIDE)
+        if is_for_people and (section := section_named(" ".join(topic))):
+            return show_markdown(session, section)
         if matches := search_manual(topic):
             return session.show_local(MATCHES, matches)
         raise
@@ -157,7 +161,7 @@ def _match_lines(matches: tuple[ManualMatch, ...], page: Page) -> Iterator[str]:
         if match.says:
             yield from wrap_words(" ", match.says.split(), page.width, 2)
     yield ""
-    yield "Read a page with: " + Command("help", matches[0].page, cluster=None)
+    yield "Read a section with: " + Command("help", matches[0].page, anchor(matches[0].heading), cluster=None)
 
 
 MATCHES: View[tuple[ManualMatch, ...]] = View(
