@@ -30,7 +30,7 @@ from hsmctl.cluster.key_availability import availability_results, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
-from hsmctl.cluster.rules.host_tests import WHOLE_HOST, retired_host
+from hsmctl.cluster.rules.host_tests import WHOLE_HOST, HostResults, retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.cluster.successors import HsmHandover, Successors
@@ -215,8 +215,9 @@ class ClientChecks(Service):
     ) -> None:
         """Store the results of a host's tests for `status`.
 
-        A host that the settings do not give to this cluster has no problems here. Nor has a host or component that
-        serves another cluster, unless the host is listed for this one.
+        A host or component that serves another cluster has no problems here, unless the host is listed for this one. If
+        the account has no such cluster, the component's earlier problems stay. The test of a host that the settings do
+        not give to this cluster changes nothing, because a colleague's may do so.
         """
         host = state.host
         serving_others = {finding.component for finding in findings if finding.what == ClientAspect.OTHER_CLUSTER}
@@ -227,8 +228,17 @@ class ClientChecks(Service):
         own_findings = [finding for finding in findings if finding.component not in serving_others]
         results = client_results(cluster, own_state, own_findings, accepted)
         results = results.joined(availability_results(cluster, own_state))
-        if WHOLE_HOST in serving_others or not self.connection.host_names(cluster, (host,)):
+        installed = [
+            component.name
+            for component in state.components
+            if component in components
+            or not self.other_served_clusters(cluster, replace(state, components=(component,)))
+        ]
+        results = replace(results, installed=installed)
+        if WHOLE_HOST in serving_others:
             results = retired_host(host)
+        elif not self.connection.host_names(cluster, (host,)):
+            results = HostResults(host=host)
         unhealthy_ids = {hsm_id for finding in findings for hsm_id in finding.unhealthy_hsms}
         self.use(HostProblems).store_check(cluster, results, unhealthy_ids)
 

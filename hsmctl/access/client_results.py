@@ -79,7 +79,6 @@ def client_results(
         host=host,
         failed=failed,
         passed=passed,
-        installed=[component.name for component in state.components],
         replaced_topics=replaced_topics,
         has_untried_library=is_library_unseen(findings),
     )

@@ -40,6 +40,7 @@ from hsmctl.cluster.rules.past_drills import (
     DRILL_RECORD_KIND,
     PastDrill,
     failure_of_backup,
+    has_failed_twice,
     past_drills,
     unresolved_failure,
     without_failed_backups,
@@ -152,10 +153,10 @@ class Backups(Service):
         # Only the whole records say what failed and what was checked, and they take longer to read.
         drills = past_drills(summary.records_of(DRILL_RECORD_KIND))
         unresolved = [unresolved_failure(cluster_id, drills) for cluster_id in {drill.cluster_id for drill in drills}]
-        return tuple(
-            replace(drill, is_manifest_here=has_manifest_of(drill)) if drill in unresolved else drill
-            for drill in drills
-        )
+        repeatable = [
+            drill for drill in unresolved if drill and has_manifest_of(drill) and not has_failed_twice(drill, drills)
+        ]
+        return tuple(replace(drill, can_be_repeated=drill in repeatable) for drill in drills)
 
     def usable_backups(self, cluster_id: str | None = None) -> tuple[Backup, ...]:
         """Return the backups of a cluster or of the region, except those that failed a drill."""

@@ -220,8 +220,44 @@ def test_a_refused_password_ends_when_its_finder_reads_another_place(finder, col
 def test_a_colleague_with_another_password_is_told_how_the_refusal_ends(finder, colleague, use_password):
     find(finder, "shared password")
     use_password(colleague, ADMIN_PASSWORD)
-    assert f"sync dismiss {OWNERS[0]} --reason REASON" in colleague.run("status orders").out
+    assert f"sync dismiss password:{OWNERS[0]} --reason REASON" in colleague.run("status orders").out
     assert "sync dismiss" not in finder.run("status orders").out
+
+
+def test_the_dismissal_of_a_password_leaves_the_users_other_problems(team, finder, colleague):
+    find(finder, "shared password")
+    team.orders.lose(OWNERS[0], [team.orders.reached[0]])
+    colleague.keep_password(ADMIN_PASSWORD)
+    run(colleague, "user list --cluster orders")
+    run(colleague, f"sync dismiss password:{OWNERS[0]} --reason unused --cluster orders")
+    assert "refused" not in alarms(colleague)
+    assert "is missing" in alarms(colleague)
+
+
+def test_the_problem_of_a_host_that_was_shut_down_has_a_printed_end(team, finder):
+    find(finder, "no route")
+    team.hosts[SECOND_HOST].faults = {"silent"}
+    finder.clock.sleep(DAY + HOUR)
+    run(finder, SYNC_CHECK)
+    assert f"sync dismiss {SECOND_HOST} --reason REASON" in finder.run("status orders").out
+    run(finder, f"sync dismiss {SECOND_HOST} --reason gone --cluster orders")
+    assert not alarms(finder)
+
+
+def test_a_colleague_who_does_not_give_the_host_to_the_cluster_ends_nothing(team, finder, colleague):
+    find(finder, "no route")
+    sections = dict(colleague.context.cluster)
+    sections[team.orders.cluster_id] = replace(sections[team.orders.cluster_id], clients=(FIRST_HOST,))
+    colleague.context = replace(colleague.context, cluster=sections)
+    run(colleague, f"client check {SECOND_HOST} --cluster orders")
+    assert "cannot connect" in alarms(finder)
+
+
+def test_a_library_that_names_an_unknown_cluster_keeps_its_problem(team, finder):
+    find(finder, "library")
+    team.hosts[SECOND_HOST].faults.add("other cluster")
+    finder.run(CLIENT_CHECK, without_sections(finder))
+    assert SECOND_HOST in alarms(finder)
 
 
 def test_the_failure_of_the_missed_hsm_does_not_end_a_hosts_problem(team, finder):

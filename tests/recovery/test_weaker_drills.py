@@ -305,6 +305,20 @@ def test_a_manifest_that_was_replaced_is_not_advised(lacks_key):
     assert "with the password of payments: hsmctl recovery manifest" in lacks_key.problem("own")["way_out"]
 
 
+def test_the_printed_steps_end_a_failure_although_the_cluster_lacks_the_key_too(lacks_key):
+    hold_keys(lacks_key.world, *OLD_KEYS, COUNTED_KEY)
+    lacks_key.paste("own", lacks_key.take_backup(is_good=True))
+    newest = lacks_key.take_backup(is_good=True)
+    assert "if the cluster lacks it too, get it back" in lacks_key.problem("own")["way_out"]
+    lacks_key.paste("own", newest)
+    assert not any(lacks_key.readers().values())
+
+
+def test_a_second_failure_of_the_same_backup_keeps_the_manifest(lacks_key):
+    same_manifest(lacks_key, lacks_key.bad)
+    assert "recovery manifest" not in lacks_key.problem("own")["way_out"]
+
+
 def test_a_failure_of_an_earlier_release_ends_with_any_pass(lacks_key):
     for record in lacks_key.world.journal.written:
         record.pop("faults", None)

@@ -77,8 +77,8 @@ class PastDrill:
     manifest: str = ""
     """The path of the manifest on the machine that ran the drill."""
     manifest_sha256: str = ""
-    is_manifest_here: bool = False
-    """Whether this machine has that very file. It is looked up only for an unresolved failure."""
+    can_be_repeated: bool = False
+    """Of an unresolved failure: whether this machine has that very file, and no other backup has failed with it."""
     faults: DrillFaults | None = None
     """None if the drill passed, or if an earlier release has recorded it."""
     rechecked: frozenset[str] = frozenset()
@@ -212,6 +212,14 @@ def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDril
     return None
 
 
+def has_failed_twice(failed: PastDrill, drills: Sequence[PastDrill]) -> bool:
+    """Return whether another backup has failed with the same manifest, so that the cluster may lack the key too."""
+    return any(
+        not other.passed and other.manifest_sha256 == failed.manifest_sha256 and other.backup_at != failed.backup_at
+        for other in drills
+    )
+
+
 def next_drill(failed: PastDrill, newest: Backup | None, region: str) -> str:
     """Return the steps that resolve a failure.
 
@@ -230,11 +238,13 @@ def next_drill(failed: PastDrill, newest: Backup | None, region: str) -> str:
         backup_id = newer_backup.backup_id if newer_backup else Blank("BACKUP")
         before += Command("backup copy", backup_id, cluster=None, options={"--to": failed.region}) + ", then "
         drill = drill.with_changes(options={"--region": failed.region, "--subnet": Blank("SUBNET")})
-    if failed.is_manifest_here:
+    if failed.can_be_repeated:
         drill = drill.with_changes(options={"--manifest": failed.manifest})
     else:
         file = Blank("FILE")
         sign = Command("recovery manifest", cluster=failed.cluster_id, options={"--sign": Blank("KEY"), "--out": file})
+        if failed.faults.entries:
+            before += "if the cluster lacks it too, get it back unless you can do without it; "
         if failed.faults.owners:
             before += f"with the password of {user_names(failed.faults.owners)}: "
         before += sign + ", then "

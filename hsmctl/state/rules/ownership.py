@@ -84,6 +84,11 @@ def is_of_retired_host(finding: StoredFinding, found_in: Observation, context: s
     return finding.is_about_host and finding.name not in clients and was_found_here(finding, found_in, context)
 
 
+def password_name(user: str) -> str:
+    """Return the name that dismisses a user's refused password, and none of the user's other problems."""
+    return f"password:{user}"
+
+
 def has_lapsed(finding: StoredFinding, age: timedelta) -> bool:
     """Return whether a finding is another machine's notice about itself that nobody has confirmed for a day."""
     return bool(finding.machine) and age > RECENT

@@ -87,7 +87,7 @@ def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:
 
 
 def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
-    """Return the way out of a problem that this machine's check of the host cannot test, as with an unreadable file."""
+    """Return the way out of a problem that this machine's check of the host cannot test, or has not for a day."""
     stored = problem.finding
     for note in facts.observations:
         untested_ids = note.details.get(UNTESTED + stored.name)
@@ -95,6 +95,9 @@ def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
         if is_later and isinstance(untested_ids, list) and stored.problem_id in untested_ids:
             says = f"the last check of {stored.name} could not test this; if it is mended, dismiss the problem"
             return Fix(says=says, command=dismissal(facts, stored.name))
+    if problem.standing is ProblemStanding.OLD:
+        says = f"if {stored.name} is gone for good, dismiss the problem"
+        return Fix(says=says, command=dismissal(facts, stored.name))
     return NO_FIX
 
 

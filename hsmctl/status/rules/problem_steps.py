@@ -16,6 +16,7 @@ from dataclasses import replace
 from hsmctl.base.fix import NO_FIX
 from hsmctl.cluster.rules.intended_size import IntendedSize
 from hsmctl.host.rules.probe import LOCAL
+from hsmctl.state.rules.ownership import password_name
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_problems import dismissal, step_for_unknown_host
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
@@ -80,7 +81,7 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     if finding.listed_by in facts.other_passwords:
         says = "This context does not read the refused password. Correct it, and check from a machine that does."
         says += " If that is not possible, or nothing uses it any more, dismiss the problem."
-        dismiss = NextStep(StepAction.REPAIR, "", says, dismissal(facts, finding.listed_by))
+        dismiss = NextStep(StepAction.REPAIR, "", says, dismissal(facts, password_name(finding.listed_by)))
         return replace(problem, sync_finding=replace(finding, steps=(dismiss,)))
     if first_step.command == reset_command(finding.listed_by):  # the password may be right
         return problem

@@ -29,7 +29,7 @@ from hsmctl.state.rules.certificates import (
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
 from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
 from hsmctl.state.rules.open_problems import open_problems, unclosed_problems
-from hsmctl.state.rules.ownership import OTHER_MACHINES
+from hsmctl.state.rules.ownership import OTHER_MACHINES, password_name
 from hsmctl.sync.removing.holds import check_reason
 
 
@@ -133,7 +133,7 @@ def _dismissal_names(finding: StoredFinding) -> list[str]:
     if finding.machine:
         return [finding.name, OTHER_MACHINES]
     if finding.subject.topic is Topic.LOGIN:
-        return [finding.subject.name]
+        return [finding.subject.name, password_name(finding.subject.name)]
     if finding.subject.topic is Topic.CHECK or not finding.name:
         return [Topic.CHECK]
     if finding.key and finding.key.reference:
