@@ -105,6 +105,8 @@ class Hsms(Service):
         check_may_add(cluster, zones)
         title = f"add {pluralize(len(zones), 'HSM')} to {cluster.cluster_id}"
         steps = self._addition_steps(cluster, zones, waivers)
+        if reason := waivers.get(SafetyCheck.HEALTHY):
+            steps = tuple(_with_reason(step, reason) for step in steps)
         warnings = tuple(self.use(HsmZones).doubts(cluster).warnings(zones, are_named=are_named))
         return self.plan_of_steps(title, cluster, steps, joining=len(zones), warnings=warnings)
 
@@ -422,7 +424,7 @@ class Hsms(Service):
             hsm = yield from self._request_hsm(cluster.cluster_id, creation)
         except HsmctlError as error:
             if not creation.address:
-                self.use(HsmZones).check_failure(error, cluster, creation.zone, is_repeated=_FOLLOWS_FAILURE in results)
+                self.use(HsmZones).check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
                 return (yield from self._create(step, results))
             if isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST:
@@ -737,6 +739,12 @@ def _without_advice_to_buy(check: Precondition) -> Precondition:
     """Leave only the advice to wait, while the cluster may lack just the HSM that AWS is creating."""
     is_about_size = check.key in (SafetyCheck.SIZE, SafetyCheck.ZONES, SafetyCheck.KEY_STORE)
     return replace(check, fix="") if is_about_size and not check.met else check
+
+
+def _with_reason(step: Step, reason: str) -> Step:
+    if step.action != ClusterAction.CREATE_HSM:
+        return step
+    return step.with_inputs(replace(HsmCreation.of(step.inputs), reason=reason))
 
 
 def _degraded_warning(cluster: Cluster, hsm_id: str) -> str:

@@ -1,7 +1,8 @@
 """Plans `cluster scale --to 0` so that it outlasts a maintenance, in which AWS replaces HSMs unasked.
 
 A plan that is made during a replacement begins with a wait, and names the successor instead of the old HSM. If a
-replacement begins later, the operation ends early, and its sequel is such a plan.
+replacement begins later, the operation ends early, and its sequel is such a plan. It also ends early if the HSM that
+was to be deleted last has failed.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from hsmctl.cluster.rules.cluster_steps import DESCRIBE_PERMISSIONS
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.parking import ParkingTerms, parking_terms
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
+from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
@@ -91,8 +93,16 @@ class ParkingPlans(Service):
     def _overtaken(self, plan: Plan) -> str:
         if parking_terms(plan) is None:
             return ""
-        successor_ids = self._successor_ids(self.account.cluster(plan.target), hsm_deletions(plan.steps))
-        return f"AWS has replaced an HSM with {successor_ids[0]}" if successor_ids else ""
+        cluster = self.account.cluster(plan.target)
+        deletions = hsm_deletions(plan.steps)
+        if successor_ids := self._successor_ids(cluster, deletions):
+            return f"AWS has replaced an HSM with {successor_ids[0]}"
+        last_id = deletions[-1].hsm
+        if staying_hsms(cluster, (last_id,), ()):
+            life = self.use(SafetyChecks).failures(cluster)
+            if last_id in failed_hsm_ids(cluster, life.failed_ids) and staying_hsms(cluster, (), life.lifeless_ids):
+                return f"{last_id} has failed, so the last backup must come from another HSM"
+        return ""
 
     def _successor_ids(self, cluster: Cluster, deletions: list[HsmDeletion]) -> list[str]:
         """Return the HSMs that have taken, or are taking, the place of one that is to be deleted."""

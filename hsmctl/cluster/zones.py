@@ -16,6 +16,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.rules.zone_doubts import REFUSED_ONCE, ZoneDoubts, zone_doubts
@@ -46,7 +47,7 @@ class HsmZones(Service):
             cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
-    def check_failure(self, error: HsmctlError, before: Cluster, zone: str, *, is_repeated: bool) -> None:
+    def check_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation, *, is_repeated: bool) -> None:
         """Say what to try after AWS has refused an order as it was sent, or has had an internal failure.
 
         A missing permission, a quota, a lost answer and a state of the cluster that explains the error are left to the
@@ -60,6 +61,7 @@ class HsmZones(Service):
             before: The cluster as it was read before the request.
             is_repeated: Whether the cluster's previous order has failed too.
         """
+        zone = creation.zone
         is_unanswered = (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
         if not (is_repeated if is_unanswered else is_refused_as_sent(error)):
             return
@@ -70,7 +72,8 @@ class HsmZones(Service):
         if len(cluster.subnets) > 1 and (lacks_cloudhsm or is_repeated):
             why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
             fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
-            fix += Command("hsm add", cluster=cluster.cluster_id, options={"--zone": self._other_zone(cluster, zone)})
+            options = {"--zone": self._other_zone(cluster, zone), "--allow-degraded": creation.reason or ""}
+            fix += Command("hsm add", cluster=cluster.cluster_id, options=options)
             if is_unanswered:
                 raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error
             raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error

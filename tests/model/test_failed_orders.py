@@ -1,9 +1,11 @@
 """AWS refuses an order, or fails over it. What is printed leads to the HSM, and never to a second one."""
 
+import re
+
 import pytest
 from support.model.cloud import INTERNAL_FAILURE, SERVICE_ERROR, Mishaps, Reading
-from support.model.faulty_hsm import is_dead
-from support.model.last_copies import playing, waits
+from support.model.faulty_hsm import is_dead, is_mute
+from support.model.last_copies import PAUSE, falls_silent, gets_new_key, is_checked, lacks, playing, waits
 from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
 from support.sample_cluster import ZONES
@@ -104,3 +106,57 @@ def test_an_order_waits_only_for_the_rest_of_the_waiting_time():
         waits(HOUR)(scene)
         abandon(scene)
         assert "earlier order" not in scene.run(ADD).err
+
+
+def paste_addition(scene, printed):
+    line = re.findall(r"hsmctl (hsm add.*)", printed.out + printed.err)[-1]
+    return scene.run(f"{line} --confirm {WORD}")
+
+
+def is_refused_twice(scene, check):
+    scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+    advice = scene.run(check)
+    paste_addition(scene, advice)
+    return paste_addition(scene, advice)
+
+
+def test_the_hint_for_another_zone_works_beside_a_failed_hsm():
+    with playing("plain", is_checked, gets_new_key, PAUSE, is_dead, waits(30 * MINUTE)) as scene:
+        refusal = is_refused_twice(scene, "status orders")
+        assert paste_addition(scene, refusal).code == ExitCode.OK
+
+
+def test_status_does_not_advise_the_zone_that_refuses():
+    with playing("plain", is_checked, gets_new_key, PAUSE, is_dead, waits(30 * MINUTE)) as scene:
+        is_refused_twice(scene, "status orders")
+        assert paste_addition(scene, scene.run("status orders")).code == ExitCode.OK
+
+
+def test_one_hsm_in_another_zone_is_enough_for_an_hsm_that_counts_fewer_keys():
+    with playing("key store", is_checked, lacks("kek-5"), waits(40 * MINUTE)) as scene:
+        scene.run("sync check orders")
+        scene.run("sync hold set orders --reason fewer")
+        paste_addition(scene, is_refused_twice(scene, "sync check orders"))
+        waits(30 * MINUTE)(scene)
+        assert "hsm add" not in scene.run("sync check orders").out
+
+
+def test_the_hsm_that_was_added_for_a_mute_one_is_named_once_it_is_needless():
+    with playing("plain", is_checked, gets_new_key, PAUSE, is_mute, waits(30 * MINUTE)) as scene:
+        scene.run("sync check orders")
+        paste_addition(scene, scene.run("status orders"))
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, scene.faulty)
+        waits(HOUR)(scene)
+        assert "one HSM too many" in scene.run("status orders").out
+
+
+def test_an_added_hsm_with_a_last_copy_is_not_called_needless():
+    with playing("plain", is_checked, gets_new_key, PAUSE, falls_silent, waits(30 * MINUTE)) as scene:
+        faulty, healthy, *_ = scene.cluster.hsms.values()
+        scene.cluster.backed_up_hsm = faulty
+        paste_addition(scene, scene.run("status orders"))
+        waits(30 * MINUTE)(scene)
+        scene.cluster.backed_up_hsm = healthy
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, scene.faulty)
+        waits(HOUR)(scene)
+        assert "hsm remove" not in scene.run("status orders").out

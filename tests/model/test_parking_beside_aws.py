@@ -2,7 +2,7 @@
 
 import pytest
 from support.model.cloud import Reading
-from support.model.last_copies import playing, waits
+from support.model.last_copies import is_checked, playing, waits
 from support.model.timeline import HOUR, MINUTE
 
 from hsmctl.base.errors import ExitCode
@@ -73,3 +73,21 @@ def test_an_hsm_that_a_colleague_adds_meanwhile_stays():
         ran = scene.run(PARK)
         assert ran.code == ExitCode.PARTIAL
         assert "whose deletion was not confirmed" in ran.err
+
+
+@pytest.mark.parametrize("is_mute", [False, True])
+def test_an_hsm_that_dies_meanwhile_is_not_deleted_last(is_mute):
+    def die():
+        scene.cluster.hsms[last_id].is_mute = is_mute
+        scene.cluster.set_dead(last_id, is_dead=True)
+
+    with playing("plain", is_checked) as scene:
+        *_, working_id, last_id = scene.cluster.hsms
+        scene.cloud.timeline.later(MINUTE, die)
+        scene.run(PARK)
+        waits(20 * MINUTE)(scene)
+        for operation_id in list(scene.cloud.open_operations):
+            scene.run(f"operation resume {operation_id} --confirm 4d5e6f")
+        assert not scene.cloud.open_operations
+        assert scene.run(f"{PARK} --allow-unequal dead").code == ExitCode.OK
+        assert list(scene.cluster.former_hsms)[-1] == working_id

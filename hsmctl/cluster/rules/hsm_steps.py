@@ -55,6 +55,8 @@ class HsmCreation(Inputs):
     """An address to ask for; unlike with `address`, any other will do if AWS refuses it."""
     needed_for: str | None = None
     """The faulty HSM that it is to replace, unless AWS does that first."""
+    reason: str | None = None
+    """What the operator has given for `--allow-degraded`, even if no check needed that."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -118,6 +118,8 @@ def judge_left_over(facts: Facts) -> Iterator[Problem]:
         faults = (FaultyHsm(hsm, facts.situation) for hsm in (left_over.hsm, left_over.successor))
         if any(faulty.has_failed or faulty.lacked_keys for faulty in faults):
             continue  # the repair of that one ends with the right size
+        if facts.situation.leaving(hsm_id).extra_keys:
+            continue  # it may have a last copy, so it is needed
         steps = with_resumption((left_over_step(left_over, facts.situation),), facts.situation)
         why = f"for {left_over.faulty_id}, whose place {left_over.successor.hsm_id} has taken"
         if left_over.is_for_keys:

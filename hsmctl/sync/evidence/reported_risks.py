@@ -29,9 +29,14 @@ class ReportedRisks(Service):
     def examine(
         self, situation: Situation, report: CoverageReport | None, deadline: float | None
     ) -> Mapping[str, RemovalCounts]:
-        """Return the value of `Situation.failed_counts`, and store which surpluses have begun or ended."""
+        """Return the value of `Situation.failed_counts`, and store which surpluses have begun or ended.
+
+        An HSM whose counts have stopped is examined like a failed one, because it may be mute.
+        """
         if not has_keys(situation.cluster):
             return {}
+        known_ids = failed_hsm_ids(situation.cluster, situation.unhealthy)
+        situation = replace(situation, unhealthy={*situation.unhealthy, *situation.uncounted_ids})
         failed_ids = sorted(failed_hsm_ids(situation.cluster, situation.unhealthy))
         failed_counts = self._failed_counts(situation, failed_ids, deadline) if failed_ids else {}
         situation = replace(situation, failed_counts=failed_counts)
@@ -41,7 +46,7 @@ class ReportedRisks(Service):
         hsms = [situation.leaving(hsm_id) for hsm_id in sorted(hsm_ids)]
         notes = [hsm.last_counts().observation(hsm.hsm_id, situation.now) for hsm in hsms if hsm.has_unnoted_surplus]
         self.note(situation.cluster.cluster_id, hsms, situation.observations, notes)
-        return failed_counts
+        return {hsm_id: failed_counts[hsm_id] for hsm_id in known_ids}
 
     def note(
         self,

@@ -12,6 +12,7 @@ from support.model.last_copies import (
     falls_silent,
     gets_new_key,
     gets_new_user,
+    is_checked,
     lacks,
     others_get_new_key,
     playing,
@@ -43,6 +44,13 @@ def test_what_status_has_counted_may_be_lost_with_the_hsm(event, what, end):
         status(scene)
         is_replaced(scene)
         assert f"{what} may be lost: {scene.faulty} counted more" in status(scene)
+
+
+def test_a_plain_status_remembers_the_surplus_of_an_hsm_that_has_gone_mute():
+    with playing("plain", is_checked, gets_new_key, waits(4 * MINUTE), is_mute, waits(30 * MINUTE)) as scene:
+        status(scene)
+        is_replaced(scene)
+        assert f"A key may be lost: {scene.faulty} counted more" in status(scene)
 
 
 def test_equal_totals_are_not_called_a_surplus_because_of_a_key_that_was_copied_unseen():

@@ -24,7 +24,7 @@ class LeftOver:
     is_of_repair: bool
     """Whether a repair has bought it, and so may delete it."""
     is_for_keys: bool
-    """Whether it was added while keys differed; `faulty_id` is then only a neighbor in its AZ."""
+    """Whether it was added while keys differed; `faulty_id` is then only a neighbor."""
 
     @property
     def is_faulty_hsm_back(self) -> bool:

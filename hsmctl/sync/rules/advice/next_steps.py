@@ -422,7 +422,7 @@ class _MissingKeyAdvice:
         For a stored problem, which has `first_hsms`, that is any other HSM ordered since it began. A gap in the counts
         is not stored, so two conditions apply instead. The HSM was ordered in the AZ of a faulty HSM (`beside` are the
         HSMs that were in that AZ). And it was ordered after the gap or the hold began, or the cluster can now do
-        without the faulty HSMs (`has_spare`).
+        without the faulty HSMs (`has_spare`). In another AZ, it must have been ordered during the hold.
         """
         situation = self._situation
         if purchase.hsm_id in self._added_ids:
@@ -430,9 +430,9 @@ class _MissingKeyAdvice:
         if self._finding.first_hsms:
             return purchase.began >= self._since and purchase.hsm_id not in self._finding.first_hsms
         # Counts are read for an hour only, so their gap can be older than it seems.
-        if not {*purchase.beside} & {*self._faulty_ids}:
-            return False
         began = min(self._since, situation.hold.set_at) if situation.hold else self._since
+        if {*purchase.beside}.isdisjoint(self._faulty_ids):
+            return purchase.is_for_keys and purchase.began >= began
         return purchase.began >= began or situation.has_spare(self._faulty_ids)
 
     def _has_replacement(self) -> bool:
@@ -651,6 +651,8 @@ def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
         options = {"--update-clients": situation.has_client_hosts}
         remove = Command("hsm remove", left_over.hsm.hsm_id, cluster=situation.cluster.cluster_id, options=options)
         says = "To keep it instead, raise min_hsms."
+        if situation.hold:
+            says = f"Release the hold first. {says}"
         removal = NextStep(StepAction.REPLACE, f"Remove {left_over.hsm.hsm_id}", says, remove, due=True)
         return next(iter(changing_cluster_steps(situation)), removal)
     command = situation.repair_command(left_over.faulty_id)
@@ -799,8 +801,8 @@ def _cost_sentence(situation: Situation, hsm_count: int) -> str:
 
 
 def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:
-    """Return the step that adds an HSM in the AZ of each faulty HSM. `caveat` is a sentence to show with it."""
-    zones = tuple(hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in faulty)
+    """Return the step that adds an HSM for each faulty HSM. `caveat` is a sentence to show with it."""
+    zones = tuple(situation.zone_for_replacement(hsm) for hsm in situation.cluster.hsms if hsm.hsm_id in faulty)
     names = some_hsms(tuple(faulty))
     options: dict[str, OptionValue] = {
         "--zone": zones,

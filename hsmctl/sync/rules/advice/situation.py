@@ -25,20 +25,22 @@ from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import Command
 from hsmctl.base.settings.hints import ClusterSection
-from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.operation import Operation, StepRecord
 from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.change.storage import HOLD_SET, Hold
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.hsm_steps import FinalSize, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.orders import HELD_FOR_KEYS
 from hsmctl.cluster.rules.parking import return_from_parking
+from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
-from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
+from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
-from hsmctl.state.rules.roster import Roster
+from hsmctl.state.rules.roster import FIRST_METRICS, Roster
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
@@ -75,7 +77,7 @@ class Purchase:
     original: tuple[str, ...] = ()
     """The cluster's HSMs when that repair was planned, or else when the HSM was ordered."""
     added_for: str = ""
-    """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` one of its AZ."""
+    """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` a neighbor."""
     is_for_keys: bool = False
     """Whether it was added during a hold for differing keys, as the single steps of a repair advise."""
     zone: str = ""
@@ -103,6 +105,7 @@ class EarlierActions:
     """When AWS last refused a repair in such a way that only waiting is left."""
     returned_at: datetime | None = None
     """When the cluster was last brought back from parking."""
+    operations: Sequence[Operation] = ()
 
 
 def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[Operation]) -> dict[str, EarlierActions]:
@@ -130,13 +133,7 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
                     place = repaired.place
                     purchase = replace(purchase, replaces=repaired.hsm, faulty_place=place, original=repaired.known)
                 elif purchase.enlarges:
-                    reasons = " ".join(check.waived for check in record.step.preconditions)
-                    named_ids = (hsm_id for hsm_id in (*purchase.beside, *purchase.original) if hsm_id in reasons)
-                    departed_ids = iter(_HSM_ID.findall(reasons))  # AWS can replace it before a resume
-                    purchase = replace(purchase, added_for=next(named_ids, next(departed_ids, "")))
-                    is_for_keys = HELD_FOR_KEYS in record.before and not _states_size(operation.plan)
-                    if is_for_keys and purchase.beside and not purchase.added_for:
-                        purchase = replace(purchase, added_for=purchase.beside[0], is_for_keys=True)
+                    purchase = _with_purpose(purchase, record, operation.plan)
                 purchases.setdefault(operation.target, []).append(purchase)
     changing_steps = (record.step for operation in operations for record in operation.steps if record.changed)
     deleted_ids = frozenset(deletion.hsm for deletion in hsm_deletions(changing_steps))
@@ -148,9 +145,24 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
             deleted_ids=deleted_ids,
             refused_at=refusal_times.get(cluster_id),
             returned_at=return_from_parking(cluster_id, operations),
+            operations=operations,
         )
         for cluster_id in {*holds, *(operation.target for operation in operations)}
     }
+
+
+def _with_purpose(addition: Purchase, record: StepRecord, plan: Plan) -> Purchase:
+    """Note for which HSM one was added: for the one that its reason names, or for a neighbor while keys differ."""
+    waivers = (check.waived for check in record.step.preconditions)
+    reasons = " ".join((record.step.inputs.get("reason", ""), *waivers))
+    present_ids = (*addition.beside, *addition.original)
+    named_ids = [hsm_id for hsm_id in present_ids if hsm_id in reasons]
+    named_ids += _HSM_ID.findall(reasons)  # AWS can replace it before a resume
+    if named_ids:
+        return replace(addition, added_for=named_ids[0], despite_failure=True)
+    if HELD_FOR_KEYS in record.before and present_ids and not _states_size(plan):
+        return replace(addition, added_for=present_ids[0], is_for_keys=True)
+    return addition
 
 
 def _states_size(plan: Plan) -> bool:
@@ -263,6 +275,22 @@ class Situation:
         if note and {*note.scope.hsms} == {hsm.hsm_id for hsm in self.cluster.hsms}:
             return str(note.details[EVIDENCE_SAVED])
         return ""
+
+    def zone_for_replacement(self, faulty: Hsm) -> str:
+        """Return the faulty HSM's AZ, or another if AWS has just refused HSMs there."""
+        avoided = zone_doubts(self.cluster, (), self.actions.operations, self.now).avoided
+        if faulty.zone in avoided:
+            return emptiest_zones(self.cluster, 1, avoided=avoided)[0]
+        return faulty.zone
+
+    @property
+    def uncounted_ids(self) -> set[str]:
+        """The ACTIVE HSMs that are not new, and whose key counts have stopped while those of another go on."""
+        active_ids = {hsm.hsm_id for hsm in self.cluster.active_hsms}
+        counted_ids = active_ids.intersection(latest_hsm_counts(select_recent(self.key_counts, self.now)))
+        if not counted_ids:
+            return set()
+        return active_ids - counted_ids - self.roster.joined_since(self.now - FIRST_METRICS)
 
     def repair_command(self, hsm_id: str) -> Command:
         """Return the command that replaces a faulty HSM."""
