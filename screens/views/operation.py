@@ -486,7 +486,7 @@ class OperationScreen(BaseScreen):
         if name and not self.operations.select(name):
             self.warn(f"there is no operation {name}")
         elif self.current is None:
-            self.warn("only a stopped or failed change can be resumed")
+            self.warn("only an unfinished change can be resumed; start any other anew")
         else:
             confirm_and_resume(self, self.current)
 
@@ -494,7 +494,7 @@ class OperationScreen(BaseScreen):
         """Close the selected operation without finishing it; without a reason, show what would stay and ask."""
         operation = self.current
         if operation is None:
-            self.warn("only a stopped or failed change can be abandoned")
+            self.warn("only an unfinished change can be abandoned")
         elif reason:
             self.abandon(operation, reason)
         else:

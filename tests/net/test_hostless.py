@@ -121,6 +121,18 @@ def test_pods_that_leave_through_a_working_node_get_no_fix(source):
     assert [finding for finding in pair.findings if finding.steps or "The fix" in finding.sentence] == []
 
 
+@pytest.mark.parametrize(("description", "verdict"), [("aws-K8S-i-gone", "unknown"), ("", "blocked")])
+def test_an_empty_subnet_is_not_blocked_if_pods_with_their_nodes_addresses_have_used_it(description, verdict):
+    document = without_tasks(task() | DETACHED | {"Description": description})
+    admit_only(document, cidrs=["10.1.11.0/24"])
+    assert check(document, "subnet-tasks").verdict == verdict
+
+
+def test_a_service_does_not_stand_for_the_hosts_of_an_empty_subnet():
+    proxy = task(6, "sg-c") | {"RequesterManaged": True, "Description": "Network interface for DBProxy shop"}
+    assert doubts(check(without_tasks(proxy), "subnet-tasks")) == {Invisible.NO_HOSTS}
+
+
 def test_a_range_of_pods_is_still_checked_outside_their_vpc():
     document = with_pods()
     row(document, "Subnets", "subnet-spare")["VpcId"] = "vpc-h"

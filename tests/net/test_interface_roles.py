@@ -89,11 +89,19 @@ def test_a_service_that_is_not_blocked_is_not_named():
     assert data_of(document, "explain", TASKS)["pairs"][0]["findings"] == []
 
 
-@pytest.mark.parametrize("client", ["sg-mute", TASKS])
-def test_a_service_counts_if_the_client_has_no_host(client):
+def only_a_proxy():
     document = beside_the_tasks(PROXY)
     document["snapshot"]["NetworkInterfaces"].remove(row(document, "NetworkInterfaces", "eni-app"))
-    assert verdict(document, client) == "blocked"
+    return document
+
+
+def test_a_service_counts_if_its_group_has_no_host():
+    assert verdict(only_a_proxy(), "sg-mute") == "blocked"
+
+
+def test_a_blocked_service_in_a_range_without_hosts_is_only_named():
+    assert verdict(only_a_proxy(), TASKS) != "blocked"
+    assert "do not count: eni-mute" in str(data_of(only_a_proxy(), "explain", TASKS))
 
 
 @pytest.mark.parametrize("fields", [PROXY, UNFLAGGED_CONTROL_PLANE], ids=["proxy", "control plane"])

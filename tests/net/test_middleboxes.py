@@ -10,6 +10,7 @@ from support.net.network_rows import (
     allowed,
     attachment,
     entry,
+    interface,
     route,
     subnet,
     table,
@@ -189,6 +190,38 @@ def test_a_missing_route_behind_the_firewall_blocks() -> None:
     document["snapshot"]["TgwPropagations"]["tgw-rtb-f"] = ["att-c"]
     pair = as_collected(document)
     assert (pair.verdict, pair.primary.code) == ("blocked", FindingCode.TGW_PROPAGATION_MISSING)
+
+
+def with_appliance(*arms: str) -> Document:
+    """`inspected`, but the firewall is an instance with an interface in each of these subnets."""
+    document = inspected()
+    for index, subnet_id in enumerate(arms):
+        address = row(document, "Subnets", subnet_id)["CidrBlock"].replace("0/28", "6")
+        arm = interface(f"eni-fw{index}", subnet_id, address, "sg-c", check=False)
+        document["snapshot"]["NetworkInterfaces"].append(arm | {"Attachment": {"InstanceId": "i-fw"}})
+    for zone in (1, 2):
+        row(document, "RouteTables", f"rtb-sn-ft{zone}")["Routes"][-1] = route(ANYWHERE, "eni-fw0")
+    return document
+
+
+def is_only_a_note(document: Document) -> bool:
+    return all(finding.invisible for finding in ask(document).findings if finding.decides)
+
+
+def test_only_the_rules_of_an_appliance_are_unknown() -> None:
+    assert is_only_a_note(with_appliance("sn-f1"))
+
+
+def test_a_missing_route_behind_an_appliance_is_no_note() -> None:
+    document = with_appliance("sn-f1")
+    del document["snapshot"]["TgwRoutes"]["tgw-rtb-f"][0]
+    assert not is_only_a_note(document)
+
+
+def test_an_appliance_may_send_through_another_interface() -> None:
+    document = with_appliance("sn-f1", "sn-f2")
+    del row(document, "RouteTables", "rtb-sn-f1")["Routes"][-1]
+    assert is_only_a_note(document)
 
 
 def test_every_zone_that_appliance_mode_may_choose_is_checked() -> None:

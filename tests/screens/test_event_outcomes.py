@@ -134,11 +134,10 @@ def operation_event(state, **step_fields):
 
 
 @pytest.mark.parametrize(
-    ("state", "error", "at"),
-    [(OperationState.FINISHED, "", NOW + DAY), (OperationState.OPEN, "no", NOW + DAY), (OperationState.OPEN, "", NOW)],
+    ("state", "error"), [(OperationState.FINISHED, ""), (OperationState.OPEN, "no"), (OperationState.OPEN, "")]
 )
-def test_an_operation_has_the_time_of_its_outcome(state, error, at):
-    assert operation_event(state, error=error).at == at
+def test_an_operation_has_the_time_of_its_last_record(state, error):
+    assert operation_event(state, error=error).at == NOW + DAY
 
 
 def test_a_repair_that_became_needless_has_replaced_nothing():

@@ -216,7 +216,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         "remove": ("", f"Delete {HSMS[0]}"),
         "replace": ("", "Create an HSM"),
     },
-    "operation": {"resume": ("", "only a stopped or failed change"), "abandon": ("", "can be abandoned")},
+    "operation": {"resume": ("", "only an unfinished change"), "abandon": ("", "can be abandoned")},
     "lab": {
         "inject": ("", ":inject"),
         "clear": ("", ":clear"),

@@ -1,10 +1,13 @@
 """Enter sends a form, escape returns from a jump, and screens are offered by the names on their tabs."""
 
+from dataclasses import replace
+
 import pytest
 from support.screens.stage import NEVER, opened, staged
-from support.world import HSMS, World
+from support.world import CLUSTER, HSMS, World, three_hsms
 
 from hsmctl.app.form_fields import Field, FieldKind, Form, FormAnswer
+from hsmctl.aws.cluster import HsmState
 from hsmctl.screens.frame.registry import commands_by_screen
 from hsmctl.screens.frame.unavailable_command import find_command
 from hsmctl.screens.state.commands.command import completions
@@ -129,3 +132,14 @@ async def test_a_row_that_becomes_the_worst_comes_into_sight(selected, afterward
         await stage.settle()
         assert table.scroll_offset.y == 0
         assert table.current == afterwards
+
+
+async def test_the_overview_does_not_count_an_unhealthy_hsm_as_active():
+    world = World()
+    *others, last = three_hsms().hsms
+    world.plane.held = {
+        CLUSTER: replace(three_hsms(), hsms=(*others, replace(last, state=HsmState.CREATE_IN_PROGRESS)))
+    }
+    world.estate.sick = {HSMS[0]}
+    async with staged(world.hsmctl(), start_on="overview", every=NEVER) as stage:
+        await stage.sees("× HSMs")

@@ -87,7 +87,7 @@ def test_a_missing_host_leads_to_its_field_or_else_to_its_key():
     check = Precondition(what="", holds=False, fix=ADD_CLIENT)
     with_form = replace(WORDING, form_fields=[Field(name="host", label="Host", setting="clients.*.host")])
     assert with_form.check(check).fix == 'add a client host: press esc and fill in "Host"'
-    assert WORDING.check(check).fix == "add a client host: press esc, then @ and +"
+    assert WORDING.check(check).fix == "add a client host: close this, then press @ and +"
 
 
 @pytest.mark.parametrize(

@@ -118,6 +118,13 @@ async def test_a_large_terminal_shows_where_the_key_is_on_32_hsms(tmp_path):
         assert "Compared" not in stage.text
 
 
+async def test_a_small_terminal_lists_the_hsms_of_a_healthy_cluster(tmp_path):
+    world = FaultyWorld()
+    async with staged(world.hsmctl(world.context, folder=tmp_path), (80, 24), every=NEVER) as stage:
+        await stage.press("c", "s")
+        await stage.sees("Compared", *(f"✓ {each.hsm_id}" for each in three_hsms().hsms))
+
+
 async def test_each_number_of_the_key_matrix_has_its_hsm():
     world = with_32_hsms(World())
     world.tokens.held[IDS[3]].pop()

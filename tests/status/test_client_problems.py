@@ -138,6 +138,8 @@ def test_a_path_is_reached_only_after_a_recent_test_of_every_hsm():
     assert not has_reached_all(facts(every[1:]), "app1")
     assert not has_reached_all(facts([*probed(LOST), *every[1:]]), "app1")
     assert not has_reached_all(facts(every, at=LATER), "app1")
+    sick = {three_hsms().hsms[0].hsm_id: [Sample(NOW, 1)]}
+    assert not has_reached_all(facts(every, unhealthy=Ok(sick)), "app1")
 
 
 def test_addresses_are_not_judged_while_an_hsm_is_added():

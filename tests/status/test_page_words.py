@@ -17,6 +17,7 @@ from hsmctl.base.state_url import state_url
 from hsmctl.status.commands.exporter_home import exporter_home
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.status.rules.problem_words import ExporterHome, what_is_at_stake, what_to_do
+from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.advice.next_steps import ATTACH_EVIDENCE
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
@@ -95,6 +96,11 @@ def test_the_page_of_a_password_that_the_exporter_does_not_read_keeps_its_own_st
 @pytest.mark.parametrize(("home", "where"), [(ALONE, "there: X=1 "), (IN_TEAM, "")], ids=["own state", "shared state"])
 def test_a_stored_problem_is_ended_in_the_state_that_has_it(home, where):
     assert what_to_do(problem_with("net probe"), LABELS, home) == f"{where}hsmctl net probe {OPTIONS}"
+
+
+def test_an_incomplete_check_is_repeated_with_the_exporters_own_access():
+    problem = replace(problem_with("sync check", Cause.NOT_CONNECTED), about=LAST_CHECK)
+    assert what_to_do(problem, LABELS, IN_TEAM) == f"there: X=1 hsmctl sync check {OPTIONS}"
 
 
 def test_a_command_that_changes_the_cluster_runs_anywhere():

@@ -51,6 +51,7 @@ from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, wi
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
 from hsmctl.net.rules.members import (
     bystanders,
+    had_pods,
     is_fully_visible,
     is_known_empty,
     members_by_part,
@@ -149,6 +150,8 @@ class _PairCheck:
         candidates = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
         by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
         all_members = [member for members in by_part.values() for member in members]
+        if not all_members and had_pods(self._snapshot, self.client, cidr):
+            return self._unchecked_results(_no_pods_finding(self.client.name))
         pod_vpc_ids = {member.vpc_id for member in all_members} if all(map(self._is_pod, all_members)) else set()
         vacancy = Invisible.UNUSED_PART if all_members else Invisible.NO_HOSTS
         results: dict[Cidr, tuple[PairResult, ...]] = {}
@@ -363,6 +366,12 @@ def _blocked_services_finding(interface_ids: Sequence[str]) -> NetFinding:
 def _empty_group_finding(group_id: str) -> NetFinding:
     finding = _no_members_finding(group_id, 4)
     return replace(finding, sentence=f"no host has {group_id} now.", invisible=Invisible.NO_HOSTS)
+
+
+def _no_pods_finding(name: str) -> NetFinding:
+    sentence = f"no pod runs in {name} now, and the path of a pod depends on its node."
+    finding = make_finding(FindingCode.CLIENT_NOT_FOUND, Direction.BOTH, sentence, evidence=(name,), fix="")
+    return replace(finding, invisible=Invisible.NO_HOSTS)
 
 
 def _no_members_finding(group_id: str, family: int) -> NetFinding:

@@ -1,7 +1,7 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
 `explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members. The
-interface of an AWS service is one only if the client has no host; otherwise it is a *bystander*, which decides nothing.
+interface of an AWS service is one only in a group without hosts; otherwise it is a *bystander*, which decides nothing.
 A detached interface counts only if the client is its address.
 """
 
@@ -33,7 +33,8 @@ def members_of_group(
 ) -> list[Endpoint]:
     """Return a security group's hosts, or else its services or gateways, with an address of this IP version."""
     interfaces = [member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids]
-    members = _hosts_or_services(interfaces) or _with_role(interfaces, InterfaceRole.GATEWAY)
+    roles = (InterfaceRole.HOST, InterfaceRole.SERVICE, InterfaceRole.GATEWAY)
+    members = next(filter(None, (_with_role(interfaces, role) for role in roles)), [])
     return _client_endpoints(snapshot, ((member, member.address(family)) for member in members))
 
 
@@ -62,7 +63,7 @@ def members_by_part(
         members = [other for other in in_range if other.group_ids != ()]
     else:
         in_range = [other for other in in_range if other.role is not InterfaceRole.DETACHED]
-        members = _hosts_or_services(in_range) or [other for other in in_range if other.of_client_vpn]
+        members = _with_role(in_range, InterfaceRole.HOST) or [other for other in in_range if other.of_client_vpn]
     service_subnet_ids: set[str] = set()
     if members:
         attached_ids = {name for attachment in snapshot.vpc_attachments or () for name in attachment.subnet_ids}
@@ -76,6 +77,11 @@ def members_by_part(
     return by_part or {part: [] for part in parts}
 
 
+def had_pods(snapshot: Snapshot, client: Client, cidr: Cidr) -> bool:
+    """Return whether EKS has left an interface of pods behind in a range."""
+    return any(other.of_pods and other.role is InterfaceRole.DETACHED for other in _in_range(snapshot, client, cidr))
+
+
 def bystanders(
     snapshot: Snapshot, client: Client, members: Sequence[Endpoint], family: int, hsm_interface_ids: Collection[str]
 ) -> list[Endpoint]:
@@ -85,7 +91,8 @@ def bystanders(
     services = [other for other in _with_role(interfaces, InterfaceRole.SERVICE) if other.id not in checked_ids]
     addresses = (other.address_in(client.cidr) if client.cidr else other.address(family) for other in services)
     vpc_ids = {member.vpc_id for member in members}
-    return [end for end in _client_endpoints(snapshot, zip(services, addresses, strict=True)) if end.vpc_id in vpc_ids]
+    ends = _client_endpoints(snapshot, zip(services, addresses, strict=True))
+    return [end for end in ends if end.vpc_id in vpc_ids or not members]
 
 
 def _in_range(snapshot: Snapshot, client: Client, cidr: Cidr) -> list[Interface]:
@@ -96,10 +103,6 @@ def _in_range(snapshot: Snapshot, client: Client, cidr: Cidr) -> list[Interface]
         and client.vpc_id in ("", snapshot.vpc_of(interface))
         and interface.address_in(cidr)
     ]
-
-
-def _hosts_or_services(interfaces: Sequence[Interface]) -> list[Interface]:
-    return _with_role(interfaces, InterfaceRole.HOST) or _with_role(interfaces, InterfaceRole.SERVICE)
 
 
 def _with_role(interfaces: Sequence[Interface], role: InterfaceRole) -> list[Interface]:

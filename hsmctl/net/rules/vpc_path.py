@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from hsmctl.net.rules.endpoint import Subnet
+from hsmctl.net.rules.endpoint import Interface, Subnet
 from hsmctl.net.rules.finding import OUTAGES, Direction, HopKind, Invisible, NetFinding, verdict_of
 from hsmctl.net.rules.fix_trial import withhold_fix
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
@@ -354,8 +354,23 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
         path.unmodelled = appliance_id
     if interface is not None and interface.source_dest_check:
         path.add_findings(source_dest_check(interface.id, path.direction))
-    _pass_unknown_device(path, route)
+    _pass_unknown_device(path, route, is_rest_known=bool(path.unmodelled) or _has_way_on(path, interface))
     _enter_destination_subnet(path)
+
+
+def _has_way_on(path: PacketPath, interface: Interface | None) -> bool:
+    """Return whether the routes from any subnet of an appliance lead to the destination."""
+    if interface is None:
+        return False
+    interfaces = (path.snapshot.interfaces or {}).values()
+    siblings = [other for other in interfaces if interface.instance_id and other.instance_id == interface.instance_id]
+    for subnet in filter(None, (path.snapshot.subnets.get(each.subnet_id) for each in (interface, *siblings))):
+        rest = PacketPath(path.snapshot, path.flow)
+        rest.left_subnets = set(path.left_subnets)
+        _leave_subnet(rest, subnet)
+        if all(finding.invisible for finding in rest.findings if finding.decides):
+            return True
+    return False
 
 
 def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
@@ -426,8 +441,8 @@ def _unread_device_finding(path: PacketPath, section: str, subnet: Subnet, route
     return not_read_finding(section, f"the subnet and address of {route.target}", path.direction)
 
 
-def _pass_unknown_device(path: PacketPath, route: Route) -> None:
-    """Pass a device whose rules are unknown.
+def _pass_unknown_device(path: PacketPath, route: Route, *, is_rest_known: bool = True) -> None:
+    """Pass a device whose rules are unknown. They are the only doubt if the rest of the path is known.
 
     An appliance or a firewall hides the sender, so security group rules that name a group stop matching. That is not
     assumed for a route target of an unknown kind.
@@ -437,7 +452,7 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
     if route.kind is TargetKind.OTHER:
         path.add_findings(finding)
         return
-    path.add_findings(replace(finding, invisible=Invisible.FIREWALL))
+    path.add_findings(replace(finding, invisible=Invisible.FIREWALL) if is_rest_known else finding)
     path.limit_references(
         GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the source address")
     )

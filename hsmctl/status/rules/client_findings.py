@@ -168,9 +168,11 @@ def judge_probes(facts: Facts) -> Iterator[Problem]:
 
 
 def has_reached_all(facts: Facts, client: str) -> bool:
-    """Return whether a client's last probes connected to every active HSM within the last day."""
+    """Return whether a client's last probes connected to every active HSM within the last day, and these work."""
     probes = [probe for probe in last_probes(facts) if probe.client == client]
     if not probes or any(probe.verdict is not NetVerdict.REACHABLE for probe in probes):
+        return False
+    if facts.situation.failed_hsms:
         return False
     return {hsm.hsm_id for hsm in facts.cluster.active_hsms} <= {probe.hsm_id for probe in probes}
 

@@ -203,7 +203,7 @@ def _with_operation(events: list[TimelineEvent], operation: Operation, state: Ch
         (parts if is_part else others).append(event)
     title = outcome_text(state, change_title(operation))
     action = with_parts(replace(records[0], title=title, failed=operation.error, change=state), parts)
-    if operation.state is not OperationState.OPEN or operation.error:
+    if state is not ChangeState.RUNNING:
         action = replace(action, at=operation.updated_at or action.at)
     if operation.state is OperationState.FINISHED:
         action = replace(action, failed="", weight=Importance.CHANGE)

@@ -19,6 +19,7 @@ from hsmctl.base.command import (
 from hsmctl.base.text_format import list_names, printable
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.advice.next_steps import ATTACH_EVIDENCE
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 from hsmctl.token.rules.login_advice import reset_command
@@ -90,7 +91,8 @@ def what_to_do(problem: Problem, labels: Mapping[str, str], home: ExporterHome) 
         return in_context(for_cluster(advice, cluster_id), _shell_context(labels))
 
     advice = runnable(_advice(problem, cluster_id))
-    if problem.client == LOCAL or (has_own_state and any(map(_ends_stored_problem, commands_in(advice)))):
+    is_of_exporter = problem.client == LOCAL or problem.about == LAST_CHECK
+    if is_of_exporter or (has_own_state and any(map(_ends_stored_problem, commands_in(advice)))):
         return printable(f"{home.place}: {_at_home(advice_in_one_line(advice), home)}")
     line = advice_in_one_line(advice)
     if has_own_state and problem.cause is Cause.CLIENT_SETUP and problem.as_of:

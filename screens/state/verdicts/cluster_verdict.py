@@ -167,7 +167,9 @@ def _where_missing(cluster: Cluster, problems: Sequence[Problem]) -> str:
 def area_marks(cluster: Cluster, fleet: FleetState) -> Iterator[tuple[Mark | None, str]]:
     """Yield the mark and the title of each area; the mark is None if there is nothing to say about it."""
     mark = _area_mark(cluster, fleet, "hsm", StatusTopic.HSM)
-    yield mark, _hsm_count(cluster, mark)
+    facts = fleet.facts(cluster)
+    has_unhealthy_hsm = facts and any(facts.is_unhealthy(hsm.hsm_id) for hsm in cluster.active_hsms)
+    yield mark, "HSMs" if has_unhealthy_hsm else _hsm_count(cluster, mark)
     yield _keys_mark(cluster, fleet), "Key sync"
     for name, screen, topic in _AREAS:
         yield _area_mark(cluster, fleet, screen, topic), name

@@ -34,7 +34,7 @@ from hsmctl.screens.state.words.hints import error_hint
 from hsmctl.screens.state.words.setting_advice import SET, adds_client_host, settings_in, settings_in_words
 from hsmctl.screens.state.words.shell_commands import for_shell
 
-_TO_NEW_CLIENT = "press esc, then @ and +"
+_TO_NEW_CLIENT = "close this, then press @ and +"
 _TO_SETTINGS = "press ^s"
 _OPTION = re.compile(r"(?:\b(add|use|give|omit|leave out) )?(?<![\w-])(--[a-z][a-z-]*)(?: ([^\s,;-][^\s,;]*))?")
 """Matches an option in a sentence. Its groups are the verb before it, the option, and the word after it."""

@@ -639,7 +639,7 @@ class SyncScreen(ClusterOrTokenScreen):
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _with_hsms(self, steps: Sequence[Spans], room: Size) -> Sequence[Spans]:
-        """Add the HSMs below the steps, if the screen is too narrow for their own pane and lines are to spare."""
+        """Add the HSMs below a pane's lines, if there is room and the screen is too narrow for their own pane."""
         spare = room.height - len(steps)
         if not self.has_class("-narrow") or spare < _LEAST_HSM_LINES:
             return steps
@@ -684,7 +684,8 @@ class SyncScreen(ClusterOrTokenScreen):
         row = self.rows.current
         check = self.check
         if isinstance(row, Compared):
-            return self._coverage_lines(row, room)
+            lines = self._coverage_lines(row, room)
+            return self._with_hsms(lines, room) if self.has_class("-quiet") else lines
         if isinstance(row, ComparedKey):
             lines = sync_matrix.key_holding_lines(row, check, room.width)
         elif report := check.report:

@@ -308,6 +308,13 @@ def test_a_step_that_was_left_out_has_no_tick():
     assert rows(hsms=(GOOD, FAILED, NEW), hold=None) == "-●-"
 
 
+@pytest.mark.parametrize(("looks", "faulty"), [((missing(),), FAULTY), ((), FAILED)], ids=["lacks a key", "failed"])
+def test_a_stopped_repair_is_not_shown_as_running(looks, faulty):
+    hsms = (GOOD, faulty, replace(NEW, state=HsmState.CREATE_IN_PROGRESS))
+    problems = judged(*looks, hsms=hsms, bought=(BOUGHT,), open_operations=Ok(["op-1"]))
+    assert not any(problem.remedy.repair.is_running for problem in problems if problem.remedy.repair)
+
+
 def test_a_hold_from_before_the_alarm_is_a_problem_of_its_own():
     problems = judged(missing(minutes=20), for_keys=False)
     assert [problem.follows_from for problem in problems] == [None, None]

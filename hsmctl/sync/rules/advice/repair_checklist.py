@@ -225,6 +225,7 @@ def repair_of_hsm(hsm: Hsm, steps: Sequence[NextStep], situation: Situation) -> 
         RepairRow(f"Remove {hsm.hsm_id}", is_done=False),
     )
     is_running = is_leaving or (current == 0 and _is_adding(situation) and repair.due_command_is("hsm wait"))
+    is_running = is_running and not situation.interrupted
     ordered_at = [purchase.began for purchase in situation.purchases if purchase.hsm_id in bought_ids]
     repair = replace(repair, subject=hsm.hsm_id, faulty_ids=(hsm.hsm_id,), began=min(ordered_at, default=None))
     return replace(repair, rows=rows, current=current, is_running=is_running)
@@ -277,6 +278,7 @@ class _MissingKeyRows:
             due = replace(due, title=rows[current].title)
         name = "the key counts" if self._finding.name == KEY_METRIC else short_label(self._finding.name)
         is_running = checklist.due_command_is("hsm wait") and (current == _REMOVE or _is_adding(self._situation))
+        is_running = is_running and not self._situation.interrupted
         checklist = replace(checklist, subject=name, faulty_ids=self._faulty_ids, began=self._first_step_time())
         checklist = replace(checklist, is_running=is_running, awaits_last_check=is_replaced)
         return replace(checklist, rows=rows, current=current, due=due)
