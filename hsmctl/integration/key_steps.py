@@ -117,11 +117,18 @@ class KeyPlanner:
                     f"{key.label} has a valid certificate", f"{key.label} has no valid certificate", [leaf_finding]
                 )
                 issuers_finding = chain_finding(integration, key, key.certificate, now)
+                if issuers_finding.level is FindingLevel.WARN and self._loses_issuers(key):
+                    issuers_finding = replace(issuers_finding, level=FindingLevel.BAD)
                 yield required(
                     f"the chain of {key.label} has no invalid certificate",
                     f"the chain of {key.label} is not valid",
                     [issuers_finding],
                 )
+
+    def _loses_issuers(self, key: ServiceKey) -> bool:
+        """Return whether a certificate would be sent alone, where every installed one has an issuer with it."""
+        installed_keys = self.before.keys if self.before else ()
+        return bool(installed_keys) and all(map(_has_issuers, installed_keys)) and not _has_issuers(key)
 
     def warnings(self, integration: Integration) -> Iterator[str]:
         """Yield a warning for each certificate chain that lacks an issuer, and for options without effect."""
@@ -416,6 +423,10 @@ def generated_label(integration: Integration, kind: str) -> str:
 
 def _default_subject(integration: Integration) -> str:
     return f"CN={next(iter(integration.server_names), integration.name)}"
+
+
+def _has_issuers(key: ServiceKey) -> bool:
+    return key.certificate.count("-----BEGIN CERTIFICATE-----") > 1
 
 
 def _issuers(integration: Integration | None) -> str:

@@ -6,6 +6,7 @@ import json
 from dataclasses import replace
 
 import pytest
+from support.key.outside_ca import OutsideCa, as_pem
 from support.token.softhsm_token import PASSWORD, USER
 from support.world import CLUSTER, NOW
 
@@ -291,3 +292,18 @@ def test_a_renewal_journals_the_certificate_that_it_deletes_from_the_token(world
     (deletion,) = (record for record in world.journal.written[start:] if record["kind"] == "key-deleted")
     assert deletion["class"] == "certificate"
     assert deletion["label"] == b"tls".hex()
+
+
+@pytest.mark.parametrize(
+    ("installed_length", "renewed_length", "code"),
+    [(2, 1, 5), (2, 2, 0), (1, 1, 0)],
+    ids=["alone", "whole", "as before"],
+)
+def test_a_renewal_by_another_ca_must_bring_its_issuer(web, installed_length, renewed_length, code) -> None:
+    root = OutsideCa("Root", now=NOW)
+    public_pem = web.do("key export tls").out
+    for name, length in (("first", installed_length), ("second", renewed_length)):
+        chain = OutsideCa(name, root, now=NOW).issue("a.test", public_pem, host="a.test")
+        (web.folder / f"{name}.pem").write_bytes(as_pem(chain[:length]))
+    web.do("integration apply web --cert first.pem")
+    assert web.do("integration apply web --cert second.pem", code).code == code

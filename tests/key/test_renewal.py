@@ -278,9 +278,35 @@ def test_a_new_issuer_needs_the_chain_and_the_old_one_is_named(chained):
     assert "this leaves the issuer web-ca-1" in renewed.err
 
 
-def test_a_new_issuer_that_the_file_lacks_is_named(chained):
+def test_a_new_issuer_that_the_file_lacks_stops_the_renewal(chained):
+    before = stored(chained)
     issue(chained, "new.pem", ca=OutsideCa("Second", ROOT))
-    assert "is not stored; Java" in chained.key("cert import new.pem --key web --replace --chain").err
+    assert "neither stored nor in the file" in chained.key("cert import new.pem --key web --replace", REFUSED).err
+    assert stored(chained) == before
+
+
+def test_a_renewal_by_the_stored_issuer_may_come_alone(chained):
+    issue(chained, "new.pem")
+    assert "warning" not in chained.key("cert import new.pem --key web --replace").err
+
+
+def test_a_self_signed_renewal_needs_no_issuer(chained):
+    chained.key("selfsign web --subject CN=web --out own.pem")
+    assert chained.key("cert import own.pem --key web --replace").code == ExitCode.OK
+
+
+@pytest.mark.parametrize("options", ["ca.pem --label next-ca", "new.pem --key web --replace --chain"])
+def test_the_printed_step_leaves_only_the_renewed_issuer(site, options):
+    ca = OutsideCa("Renewed", ROOT)
+    site.plant("ec", "web")
+    issue(site, "old.pem", ca=ca, length=2)
+    site.key("cert import old.pem --key web --chain")
+    ca.renew(4000)
+    issue(site, "new.pem", ca=ca, length=2)
+    Path("ca.pem").write_bytes(as_pem(ca.chain[:1]))
+    (line,) = re.findall(r"to finish, run: hsmctl key (delete .*)", site.key(f"cert import {options}").err)
+    site.key(line)
+    assert [der for label, der in stored(site) if label != "web"] == [der_of("ca.pem")]
 
 
 @pytest.mark.parametrize(

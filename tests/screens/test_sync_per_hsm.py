@@ -120,6 +120,8 @@ async def test_a_large_terminal_shows_where_the_key_is_on_32_hsms(tmp_path):
 
 async def test_a_small_terminal_lists_the_hsms_of_a_healthy_cluster(tmp_path):
     world = FaultyWorld()
+    key = ReportedKey(reference="0x1", label="kek", coverage="full", owners={"crypto_user": "full"})
+    world.consoles.cluster.keys = (key,)
     async with staged(world.hsmctl(world.context, folder=tmp_path), (80, 24), every=NEVER) as stage:
         await stage.press("c", "s")
         await stage.sees("Compared", *(f"✓ {each.hsm_id}" for each in three_hsms().hsms))

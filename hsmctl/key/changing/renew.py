@@ -125,6 +125,10 @@ class CertificateRenewal(Service):
             why = f"Java and jarsigner need the new issuer {issuers[0].says}, which is not stored"
             repeat = Command("key cert import", cluster=SAME_CLUSTER, options={"--chain": True}, repeats=True)
             raise Conflict(what, why, repeat)
+        der = bytes(renewal.certificate.template["value"])
+        if old_issuers and not issuers and not is_way_back and StoredChains(renewal.objects).would_lack_issuer(der):
+            why = "Java and jarsigner need its new issuer, which is neither stored nor in the file"
+            raise Conflict(what, why, "add the issuer's certificate to the file, and give --chain")
         if cluster_id := renewal.replica.known_cluster_id:
             self.use(Guards).check_hold(cluster_id).check()
         return self.use(ForeignCertificates).check_owner(renewal.replica, renewal.objects, old, name, seconds)
@@ -166,7 +170,7 @@ class CertificateRenewal(Service):
         if replacement.old is None:
             return stored, []
         objects = [key for key in dict.fromkeys((*renewal.objects, *stored)) if key not in replacement.strays]
-        return stored, list(replacement_warnings(replacement.old, stored[0], objects))
+        return stored, list(replacement_warnings(replacement.old, objects))
 
     def _delete(self, replica: Replica, token: Token, certificate: Key) -> None:
         """Delete a certificate unless a colleague has done so, and read that back."""

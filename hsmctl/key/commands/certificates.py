@@ -291,7 +291,10 @@ def import_certificate(
     _note_skipped_certificates(session, choice, file_certificates, certificate_with_chain.certificates, chain=chain)
     if key_name and not key_id:
         _advise_id(session, replicas[0], key_name, stored)
-    warnings = validity_warnings(certificate, connection.clock.now())
+    warnings = (
+        *validity_warnings(certificate, connection.clock.now()),
+        *connection.use(KeyCertificates).renewed_issuer_warnings(replicas, (stored, *issuers), seconds=choice.seconds),
+    )
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
     )
@@ -361,6 +364,8 @@ def _renew(
     certificate = renewal.certificate
     _note_skipped_certificates(session, choice, in_file, certificate.certificates, chain=chain)
     warnings += (*later_warnings, *validity_warnings(certificate, session.connection.clock.now()))
+    certificates = session.connection.use(KeyCertificates)
+    warnings += certificates.renewed_issuer_warnings(choice.single_token(), issuers, seconds=choice.seconds)
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
     )

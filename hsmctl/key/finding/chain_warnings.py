@@ -51,15 +51,20 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
     yield from _unused_issuer_warnings(retired, deleted, awaiting_renewal, objects, chains)
 
 
-def replacement_warnings(old: Key, new: Key, objects: Sequence[Key]) -> Iterator[str]:
-    """Yield what Java had with a replaced certificate and lacks now, and the issuers that nothing needs any more."""
+def replacement_warnings(old: Key, objects: Sequence[Key]) -> Iterator[str]:
+    """Yield the issuers that nothing needs any more, now that a certificate is replaced."""
+    return _unused_issuer_warnings([old], {old}, set(), objects, StoredChains(objects))
+
+
+def renewed_issuer_warnings(issuers: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
+    """Name the old certificates of issuers that were just stored. One with an id is a key's own, and is left out."""
     chains = StoredChains(objects)
-    if chains.issuers([old]) and chains.lacks_issuer(new):
-        yield (
-            f"the issuer of the new certificate {new.title} is not stored; Java and jarsigner need it, unless it is a "
-            "root. Add it to the file, and repeat the command with --chain"
-        )
-    yield from _unused_issuer_warnings([old], {old}, set(), objects, chains)
+    for issuer in issuers:
+        if outdated := [old for old in chains.renewed_by(issuer, now) if not old.identity.key_id]:
+            yield (
+                f"{issuer.title} renews {_issuers(outdated)}, which Java and jarsigner can still take; to finish, run: "
+                + Command("key delete", *map(exact_uris(objects), outdated), cluster=SAME_CLUSTER)
+            )
 
 
 def _unused_issuer_warnings(

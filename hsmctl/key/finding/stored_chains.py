@@ -67,6 +67,27 @@ class StoredChains:
         parsed = self._parsed.get(certificate)
         return parsed is not None and not (self._signers_of(certificate) or is_issued_by(parsed, parsed))
 
+    def would_lack_issuer(self, der: bytes) -> bool:
+        """Return the same for a certificate that is not stored yet."""
+        from cryptography import x509
+
+        parsed = x509.load_der_x509_certificate(der)
+        namesakes = (self._parsed[key] for key in self._by_subject.get(issuer_of(parsed), ()))
+        return not any(is_issued_by(parsed, candidate) for candidate in (parsed, *namesakes))
+
+    def renewed_by(self, issuer: Key, now: datetime) -> list[Key]:
+        """Return the certificates that the same CA has from the same issuer, and that `issuer` outlasts."""
+        new = self._parsed.get(issuer)
+        if new is None or new.not_valid_before_utc > now:
+            return []
+        return [
+            other
+            for other in self._by_subject[subject_of(new)]
+            if self._is_same_ca(other, issuer)
+            and self._issuer_names[other] == self._issuer_names[issuer]
+            and self._parsed[other].not_valid_after_utc < new.not_valid_after_utc
+        ]
+
     def is_older(self, certificate: Key, other: Key) -> bool:
         """Return whether the other certificate succeeds this one, or this one cannot be parsed."""
         from hsmctl.key.io.chains import is_newer  # loads cryptography

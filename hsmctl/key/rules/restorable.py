@@ -49,11 +49,7 @@ def backup_warnings(
         if keys_of_unknown_age:
             doubt = f" It may predate {_key_names_text(keys_of_unknown_age)}, whose age is unknown."
         expiry = _expiry_text(backup, backup_time, retention_days)
-        yield (
-            f"latest backup: {name}, which {expiry}.{doubt} To restore a key,"
-            " create a cluster from the backup (CreateCluster --source-backup-id)"
-            " and copy the key back with key replicate"
-        )
+        yield f"latest backup: {name}, which {expiry}.{doubt} To restore a key, see hsmctl help recovery"
 
 
 def _origin(key: Key, origins: KeyOrigins) -> KeyOrigin | None:

@@ -17,6 +17,7 @@ from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.pem import PemBlock
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Service
+from hsmctl.key.finding.chain_warnings import renewed_issuer_warnings
 from hsmctl.key.finding.public_keys import (
     known_public_key,
     own_public_key,
@@ -44,6 +45,7 @@ from hsmctl.token.rules.key_name import KeyName, NoSuchKey, unique_label
 from hsmctl.token.rules.key_pairs import group_pairs
 from hsmctl.token.rules.pkcs11_uri import exact_uris
 from hsmctl.token.rules.replica import Replica
+from hsmctl.token.rules.stored_certificate import is_ca_certificate
 from hsmctl.token.token_opener import find_one
 
 _UNREADABLE = CertificateFacts(
@@ -309,6 +311,22 @@ class KeyCertificates(Service):
             return sum(certificate.template["value"] not in stored for certificate in certificates)
 
         return self.connection.token_opener.read(replicas, seconds, count)
+
+    def renewed_issuer_warnings(
+        self, replicas: Sequence[Replica], imported: Sequence[Key], *, seconds: float
+    ) -> tuple[str, ...]:
+        """Return a warning for each imported CA certificate that has an older one beside it."""
+        issuers = [key for key in imported if is_ca_certificate(key)]
+        if not issuers:
+            return ()
+
+        def read(_: Replica, token: Token) -> tuple[str, ...]:
+            search = KeySearch.for_token(token)
+            search.try_certificates()
+            stored = [key for key in search.keys if any(key.der == issuer.der for issuer in issuers)]
+            return tuple(renewed_issuer_warnings(stored, search.keys, self.clock.now()))
+
+        return self.connection.token_opener.read(replicas, seconds, read)
 
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
