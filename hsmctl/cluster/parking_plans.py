@@ -98,7 +98,8 @@ class ParkingPlans(Service):
         if successor_ids := self._successor_ids(cluster, deletions):
             return f"AWS has replaced an HSM with {successor_ids[0]}"
         last_id = deletions[-1].hsm
-        if staying_hsms(cluster, (last_id,), ()):
+        is_settled = all(hsm.state.settled for hsm in cluster.hsms)
+        if is_settled and staying_hsms(cluster, (last_id,), ()):
             life = self.use(SafetyChecks).failures(cluster)
             if last_id in failed_hsm_ids(cluster, life.failed_ids) and staying_hsms(cluster, (), life.lifeless_ids):
                 return f"{last_id} has failed, so the last backup must come from another HSM"

@@ -433,13 +433,18 @@ class _Round:
         return True
 
     def _follow_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
-        """Follow a route to an instance or interface, and go on from the route table of its subnet."""
+        """Follow a route to an instance or interface, and go on from each subnet of that instance."""
+        region = self._region(subnet.vpc_id)
         select_by = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
-        self._needed.add(NetworkKind.INTERFACES, self._region(subnet.vpc_id), select_by, target)
-        for interface in self._interfaces.values():
-            if target in (interface.id, interface.instance_id):
-                return self._follow_subnet(self._snapshot.subnets.get(interface.subnet_id), destination)
-        return True  # the appliance's interface may still be read
+        self._needed.add(NetworkKind.INTERFACES, region, select_by, target)
+        routed = self._snapshot.interface_named(target)
+        if routed is None:
+            return True  # the appliance's interface may still be read
+        if routed.instance_id:
+            self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, routed.instance_id)
+        subnets = [self._snapshot.subnets.get(arm.subnet_id) for arm in self._snapshot.interfaces_beside(routed)]
+        are_unfinished = [self._follow_subnet(arm_subnet, destination) for arm_subnet in subnets]
+        return any(are_unfinished)
 
     def _follow_nat_gateway(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
         """Ask for a NAT gateway, and follow the packet on from the gateway's subnet.

@@ -240,6 +240,7 @@ def test_the_problem_of_a_host_that_was_shut_down_has_a_printed_end(team, finder
     finder.clock.sleep(DAY + HOUR)
     run(finder, SYNC_CHECK)
     assert f"sync dismiss {SECOND_HOST} --reason REASON" in finder.run("status orders").out
+    assert "next: hsmctl client check" in finder.run("status orders").out
     run(finder, f"sync dismiss {SECOND_HOST} --reason gone --cluster orders")
     assert not alarms(finder)
 

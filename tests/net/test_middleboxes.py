@@ -205,7 +205,7 @@ def with_appliance(*arms: str) -> Document:
 
 
 def is_only_a_note(document: Document) -> bool:
-    return all(finding.invisible for finding in ask(document).findings if finding.decides)
+    return all(finding.invisible for finding in as_collected(document).findings if finding.decides)
 
 
 def test_only_the_rules_of_an_appliance_are_unknown() -> None:

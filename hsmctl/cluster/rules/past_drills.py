@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import takewhile
 from typing import Any
 
 from hsmctl.aws.cluster import Backup
@@ -214,10 +215,9 @@ def unresolved_failure(cluster_id: str, drills: Sequence[PastDrill]) -> PastDril
 
 def has_failed_twice(failed: PastDrill, drills: Sequence[PastDrill]) -> bool:
     """Return whether another backup has failed with the same manifest, so that the cluster may lack the key too."""
-    return any(
-        not other.passed and other.manifest_sha256 == failed.manifest_sha256 and other.backup_at != failed.backup_at
-        for other in drills
-    )
+    with_manifest = (other for other in drills if other.manifest_sha256 == failed.manifest_sha256)
+    since_last_pass = takewhile(lambda other: not other.passed, with_manifest)
+    return any(other.backup_at != failed.backup_at for other in since_last_pass)
 
 
 def next_drill(failed: PastDrill, newest: Backup | None, region: str) -> str:

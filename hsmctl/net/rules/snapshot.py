@@ -223,6 +223,11 @@ class Snapshot:
         tables = filter(None, map(self.table_of, subnets))
         return attachment.appliance_mode or any(route.inspects for table in tables for route in table.routes)
 
+    def interfaces_beside(self, interface: Interface) -> list[Interface]:
+        """Return an interface, followed by the others of its instance."""
+        others = (other for other in (self.interfaces or {}).values() if other.id != interface.id)
+        return [interface, *(other for other in others if other.instance_id == interface.instance_id != "")]
+
     def interface_named(self, identifier: str) -> Interface | None:
         """Return the interface with this id, or the first one of the instance with this id, or None."""
         interfaces = (self.interfaces or {}).values()

@@ -362,9 +362,8 @@ def _has_way_on(path: PacketPath, interface: Interface | None) -> bool:
     """Return whether the routes from any subnet of an appliance lead to the destination."""
     if interface is None:
         return False
-    interfaces = (path.snapshot.interfaces or {}).values()
-    siblings = [other for other in interfaces if interface.instance_id and other.instance_id == interface.instance_id]
-    for subnet in filter(None, (path.snapshot.subnets.get(each.subnet_id) for each in (interface, *siblings))):
+    arms = path.snapshot.interfaces_beside(interface)
+    for subnet in filter(None, (path.snapshot.subnets.get(arm.subnet_id) for arm in arms)):
         rest = PacketPath(path.snapshot, path.flow)
         rest.left_subnets = set(path.left_subnets)
         _leave_subnet(rest, subnet)

@@ -28,7 +28,7 @@ from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_prob
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding, unclosed_problems
 from hsmctl.status.rules.facts import ClientReach, Facts
-from hsmctl.status.rules.host_problems import dismissal_if_untested, host_problems, is_host_gone
+from hsmctl.status.rules.host_problems import check_fix, dismissal_if_untested, host_problems, is_host_gone
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
@@ -247,12 +247,6 @@ def judge_addresses(facts: Facts) -> Iterator[Problem]:
         if open_problem.standing is ProblemStanding.OLD:
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, remedy=Remedy(fix=check_fix(facts, client)))
         yield replace(problem, remedy=replace(problem.remedy, suggestion=dismissal_if_untested(open_problem, facts)))
-
-
-def check_fix(facts: Facts, client: str) -> Fix:
-    """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
-    hosts = () if facts.has_hosts_beside(client) else (client,)
-    return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
 
 
 def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:

@@ -86,6 +86,12 @@ def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:
     return any(other.finding.subject.topic is Topic.CHECK for other in of_same_check)
 
 
+def check_fix(facts: Facts, client: str) -> Fix:
+    """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
+    hosts = () if facts.has_hosts_beside(client) else (client,)
+    return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
+
+
 def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
     """Return the way out of a problem that this machine's check of the host cannot test, or has not for a day."""
     stored = problem.finding
@@ -96,8 +102,8 @@ def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
             says = f"the last check of {stored.name} could not test this; if it is mended, dismiss the problem"
             return Fix(says=says, command=dismissal(facts, stored.name))
     if problem.standing is ProblemStanding.OLD:
-        says = f"if {stored.name} is gone for good, dismiss the problem"
-        return Fix(says=says, command=dismissal(facts, stored.name))
+        says = f"check it again; if {stored.name} is gone for good, run " + dismissal(facts, stored.name) + " instead"
+        return Fix(says=says, command=check_fix(facts, stored.name).command)
     return NO_FIX
 
 

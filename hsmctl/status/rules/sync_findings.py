@@ -35,10 +35,9 @@ from hsmctl.state.rules.observation import HOST_TOPICS, Method, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.state.rules.ownership import is_excused
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
-from hsmctl.status.rules.client_findings import check_fix
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
-from hsmctl.status.rules.host_problems import dismissal_if_untested, host_problems
+from hsmctl.status.rules.host_problems import check_fix, dismissal_if_untested, host_problems
 from hsmctl.status.rules.lost_key_findings import judge_lost_keys
 from hsmctl.status.rules.password_findings import partial_password_problem
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic

@@ -94,12 +94,16 @@ class FaultyHsm:
         """
         hsm_id = self.hsm.hsm_id
         present_ids = {hsm.hsm_id for hsm in self._hsms}
+
+        def has_taken_its_place(purchase: Purchase) -> bool:
+            return purchase.hsm_id == hsm_id and bool(purchase.faulty_id) and purchase.faulty_id not in present_ids
+
         return [
             purchase
             for purchase in self._recent_purchases
             if (purchase.replaces or purchase.despite_failure)
             and hsm_id in (purchase.hsm_id, *([purchase.replaces] if purchase.replaces else purchase.beside))
-            and not (purchase.hsm_id == hsm_id and purchase.faulty_id and purchase.faulty_id not in present_ids)
+            and not has_taken_its_place(purchase)
         ]
 
     @property

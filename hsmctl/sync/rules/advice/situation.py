@@ -34,7 +34,6 @@ from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.hsm_steps import FinalSize, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.orders import HELD_FOR_KEYS
 from hsmctl.cluster.rules.parking import return_from_parking
-from hsmctl.cluster.rules.scale import emptiest_zones
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
 from hsmctl.host.rules.user import KMS_USER
@@ -279,9 +278,12 @@ class Situation:
     def zone_for_replacement(self, faulty: Hsm) -> str:
         """Return the faulty HSM's AZ, or another if AWS has just refused HSMs there."""
         avoided = zone_doubts(self.cluster, (), self.actions.operations, self.now).avoided
-        if faulty.zone in avoided:
-            return emptiest_zones(self.cluster, 1, avoided=avoided)[0]
-        return faulty.zone
+        if faulty.zone not in avoided:
+            return faulty.zone
+        # An AZ without an HSM may have no CloudHSM, so it comes last.
+        counts = Counter(hsm.zone for hsm in self.cluster.active_hsms)
+        others = (zone for zone in self.cluster.subnets if zone not in avoided)
+        return min(others, key=lambda zone: (not counts[zone], counts[zone], zone))
 
     @property
     def uncounted_ids(self) -> set[str]:
