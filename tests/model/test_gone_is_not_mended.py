@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from support.host.memory_clients import ADMIN_PASSWORD
+from support.model.cloud import REPLACEMENT_TAKES
 from support.model.monitors import shown_in
 from support.model.stored_problems import CHECKS, KINDS
 from support.model.team import FIRST_HOST, LOCAL, SECOND_HOST, Member, working_team
@@ -100,6 +101,21 @@ def test_a_new_key_that_goes_with_a_failed_hsm_may_be_lost(team, finder, fail, i
     shared = unpack_memory(team.bucket.objects[memory_key(team.orders.cluster_id)][0])
     # A colleague's release 0.8.0 would close the problem of a new key.
     assert not any(finding.is_new for observation in shared.observations for finding in observation.findings)
+
+
+def test_a_new_key_may_be_lost_with_a_failed_hsm_that_leaves_while_another_cluster_is_checked(team, finder):
+    billing = team.billing
+    holder, survivor = billing.reached
+    run(finder, "sync check billing")
+    label = billing.create_key(holder, OWNERS[0])
+    run(finder, "sync check billing")
+    billing.set_dead(holder, is_dead=True)
+    finder.clock.sleep(10 * MINUTE)
+    billing.backed_up_hsm = billing.hsms[survivor]
+    team.cloud.begin_replacement(billing.cluster_id, holder)
+    finder.clock.sleep(REPLACEMENT_TAKES - 1)
+    finder.run("sync check --all-clusters")
+    assert f"{label} is no longer on any HSM and may be lost" in run(finder, "sync check billing").out
 
 
 def test_a_new_key_whose_deletion_is_logged_is_not_lost_with_a_failed_hsm(team, finder):

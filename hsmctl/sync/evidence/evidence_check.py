@@ -327,8 +327,9 @@ class EvidenceChecks(Service):
         observation = self._with_hosts(cluster, observation, report, memory, began, deadline)
         observation = self.use(PasswordProblems).complete(cluster.cluster_id, observation, problems)
         missed_deletions = self.use(DeletionSearch).details(cluster, report.evidence, memory, deadline)
+        failed_ids = (*report.evidence.degraded, *report.evidence.unhealthy)
         observation = replace(
-            self.with_deletions(cluster.cluster_id, observation, memory, deadline),
+            self.with_deletions(cluster.cluster_id, observation, memory, deadline, failed_ids),
             details=listing_details(report.evidence, began, now) | missed_deletions,
             follows=memory.position,
             position=memory.position + timedelta.resolution,
@@ -377,7 +378,12 @@ class EvidenceChecks(Service):
         return (self.connection.rosters.of(cluster).with_notes(memory.observations).note(observation.at),)
 
     def with_deletions(
-        self, cluster_id: str, observation: Observation, memory: Memory, deadline: float | None
+        self,
+        cluster_id: str,
+        observation: Observation,
+        memory: Memory,
+        deadline: float | None,
+        failed_ids: Sequence[str] = (),
     ) -> Observation:
         """Search the audit logs for keys and users that had a problem and are no longer listed.
 
@@ -387,7 +393,11 @@ class EvidenceChecks(Service):
 
         No search is needed if hsmctl sent the deletion itself (`deleted_in`). Nor is one for a new key, which was
         short-lived unless it may have gone with a failed HSM.
+
+        Args:
+            failed_ids: The HSMs that had failed when the check began. AWS may have replaced them before the listing.
         """
+        listed_ids = set(observation.scope.hsms).difference(failed_ids)
         sightings = dict(observation.sightings)
         absent_by_period: dict[tuple[datetime, datetime], list[OpenProblem]] = {}
         has_failed_hsm_left = cache(partial(self._has_failed_hsm_left, cluster_id, memory, deadline))
@@ -399,7 +409,7 @@ class EvidenceChecks(Service):
                 or not finding.can_be_lost
             ):
                 continue
-            left_ids = frozenset(problem.found_in.scope.hsms).difference(observation.scope.hsms)
+            left_ids = frozenset(problem.found_in.scope.hsms).difference(listed_ids)
             if finding.is_new and not (left_ids and has_failed_hsm_left(left_ids, problem.found_in.at)):
                 sightings[finding.problem_id] = Sighting.DELETED
             else:
