@@ -71,7 +71,7 @@ def do_job(line: str) -> None:
         ended = hsmctl(line, (0, *_HINTS_TO_REPEAT), seconds=1800)
         if not ended.code:
             return
-        assert _HINTS_TO_REPEAT[ended.code] in ended.text
+        assert _HINTS_TO_REPEAT[ended.code] in ended.text, ended.text
         say("  repeating it")
         time.sleep(30)
     pytest.fail(ended.text)
