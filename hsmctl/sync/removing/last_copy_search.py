@@ -159,6 +159,8 @@ class LastCopySearch:
         try:
             return hsm.backup_sentence(self._connection.use(Backups).usable_backups(self._cluster.cluster_id))
         except HsmctlError as error:
+            if not (self._is_preview or self.decision.is_plan):  # a check that passes shows no sentence
+                _logger.warning("the backups could not be read: %s", error.why)
             return f"The backups could not be read: {error.why}."
 
     @cached_property
