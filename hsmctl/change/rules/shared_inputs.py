@@ -31,6 +31,7 @@ class StepHsm(Inputs):
     address: str = ""
     last: bool = False
     """Whether no HSM remains."""
+    reason: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)

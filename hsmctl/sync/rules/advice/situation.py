@@ -153,7 +153,7 @@ def earlier_actions(records: Sequence[Mapping[str, Any]], operations: Sequence[O
 def _with_purpose(addition: Purchase, record: StepRecord, plan: Plan) -> Purchase:
     """Note for which HSM one was added: for the one that its reason names, or for a neighbor while keys differ."""
     waivers = (check.waived for check in record.step.preconditions)
-    reasons = " ".join((record.step.inputs.get("reason", ""), *waivers))
+    reasons = " ".join((StepHsm.of(record.step.inputs).reason, *waivers))
     present_ids = (*addition.beside, *addition.original)
     named_ids = [hsm_id for hsm_id in present_ids if hsm_id in reasons]
     named_ids += _HSM_ID.findall(reasons)  # AWS can replace it before a resume
