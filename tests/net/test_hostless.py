@@ -128,6 +128,13 @@ def test_an_empty_subnet_is_not_blocked_if_pods_with_their_nodes_addresses_have_
     assert check(document, "subnet-tasks").verdict == verdict
 
 
+def test_an_empty_subnet_of_pods_in_the_vpc_of_the_hsms_is_still_checked():
+    document = without_tasks(task() | DETACHED | {"Description": "aws-K8S-i-gone"})
+    row(document, "Subnets", "subnet-tasks")["VpcId"] = "vpc-h"
+    admit_only(document, cidrs=["10.1.11.0/24"])
+    assert check(document, "subnet-tasks").verdict == "blocked"
+
+
 def test_a_service_does_not_stand_for_the_hosts_of_an_empty_subnet():
     proxy = task(6, "sg-c") | {"RequesterManaged": True, "Description": "Network interface for DBProxy shop"}
     assert doubts(check(without_tasks(proxy), "subnet-tasks")) == {Invisible.NO_HOSTS}

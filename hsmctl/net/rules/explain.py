@@ -150,7 +150,7 @@ class _PairCheck:
         candidates = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
         by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
         all_members = [member for members in by_part.values() for member in members]
-        if not all_members and had_pods(self._snapshot, self.client, cidr):
+        if self._hsm and not all_members and had_pods(self._snapshot, self.client, cidr, self._hsm.vpc_id):
             return self._unchecked_results(_no_pods_finding(self.client.name))
         pod_vpc_ids = {member.vpc_id for member in all_members} if all(map(self._is_pod, all_members)) else set()
         vacancy = Invisible.UNUSED_PART if all_members else Invisible.NO_HOSTS

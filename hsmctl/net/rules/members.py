@@ -77,9 +77,10 @@ def members_by_part(
     return by_part or {part: [] for part in parts}
 
 
-def had_pods(snapshot: Snapshot, client: Client, cidr: Cidr) -> bool:
-    """Return whether EKS has left an interface of pods behind in a range."""
-    return any(other.of_pods and other.role is InterfaceRole.DETACHED for other in _in_range(snapshot, client, cidr))
+def had_pods(snapshot: Snapshot, client: Client, cidr: Cidr, hsm_vpc_id: str) -> bool:
+    """Return whether EKS has left an interface behind in a range, of pods that may use their node's address."""
+    detached = _with_role(_in_range(snapshot, client, cidr), InterfaceRole.DETACHED)
+    return any(other.of_pods and snapshot.vpc_of(other) != hsm_vpc_id for other in detached)
 
 
 def bystanders(
