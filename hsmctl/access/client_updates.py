@@ -12,7 +12,7 @@ no valid address at all.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
@@ -109,7 +109,8 @@ class PlanChoice:
     def updating_plan(self, reason: str) -> Plan:
         """Return the updating plan; with a reason, it accepts hosts that cannot be updated."""
         inputs = replace(ReportInputs.of(self.updating.steps[-1].inputs), allow_stale=reason)
-        return _with_last_inputs(self.updating, inputs).with_waivers({ALLOW_STALE: reason})
+        plan = _with_creations(self.updating, lambda creation: replace(creation, stale_reason=reason or None))
+        return _with_last_inputs(plan, inputs).with_waivers({ALLOW_STALE: reason})
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,8 +176,11 @@ class ClientUpdates(Service):
         leaving_alone = self._require_host_for_key_checks(
             _with_stale_host_warnings(plan, cluster, hosts), cluster, hosts
         )
+        if self.context.update_clients:
+            leaving_alone = _with_creations(leaving_alone, lambda creation: replace(creation, skips_clients=True))
+        updating = _with_creations(plan, lambda creation: replace(creation, updates_clients=True))
         return PlanChoice(
-            updating=_with_last_inputs(_with_final_report(_with_update_steps(plan, hosts), cluster), required),
+            updating=_with_last_inputs(_with_final_report(_with_update_steps(updating, hosts), cluster), required),
             leaving_alone=_with_final_report(leaving_alone, cluster),
         )
 
@@ -537,6 +541,14 @@ def _addresses(hsms: Sequence[Hsm]) -> set[str]:
 
 def _creations(plan: Plan) -> list[HsmCreation]:
     return [HsmCreation.of(step.inputs) for step in plan.steps if step.action == ClusterAction.CREATE_HSM]
+
+
+def _with_creations(plan: Plan, change: Callable[[HsmCreation], HsmCreation]) -> Plan:
+    steps = (
+        step.with_inputs(change(HsmCreation.of(step.inputs))) if step.action == ClusterAction.CREATE_HSM else step
+        for step in plan.steps
+    )
+    return replace(plan, steps=tuple(steps))
 
 
 def _deletions(plan: Plan) -> list[HsmDeletion]:

@@ -12,8 +12,9 @@ from http import HTTPStatus
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
@@ -72,7 +73,13 @@ class HsmZones(Service):
         if len(cluster.subnets) > 1 and (lacks_cloudhsm or is_repeated):
             why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
             fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
-            options = {"--zone": self._other_zone(cluster, zone), "--allow-degraded": creation.reason or ""}
+            options: dict[str, OptionValue] = {
+                "--zone": self._other_zone(cluster, zone),
+                "--allow-degraded": creation.reason or "",
+                "--update-clients": creation.updates_clients,
+                "--no-update-clients": creation.skips_clients,
+                ALLOW_STALE: creation.stale_reason or "",
+            }
             fix += Command("hsm add", cluster=cluster.cluster_id, options=options)
             if is_unanswered:
                 raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error

@@ -1,6 +1,7 @@
 """AWS refuses an order, or fails over it. What is printed leads to the HSM, and never to a second one."""
 
 import re
+from dataclasses import replace
 
 import pytest
 from support.model.cloud import INTERNAL_FAILURE, SERVICE_ERROR, Mishaps, Reading
@@ -124,6 +125,23 @@ def test_the_hint_for_another_zone_works_beside_a_failed_hsm():
     with playing("plain", is_checked, gets_new_key, PAUSE, is_dead, waits(30 * MINUTE)) as scene:
         refusal = is_refused_twice(scene, "status orders")
         assert paste_addition(scene, refusal).code == ExitCode.OK
+
+
+@pytest.mark.parametrize(
+    ("options", "updates_by_default"),
+    [
+        ("", False),
+        (" --update-clients", False),
+        (" --update-clients --allow-stale-clients off", False),
+        (" --no-update-clients", True),
+    ],
+)
+def test_the_hint_for_another_zone_keeps_the_options_for_clients(options, updates_by_default):
+    with playing("plain") as scene:
+        scene.machine.context = replace(scene.machine.context, update_clients=updates_by_default)
+        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        scene.run(ADD + options)
+        assert scene.run(ADD + options).err.endswith(f"--zone {ZONES[1]}{options}\n")
 
 
 def test_status_does_not_advise_the_zone_that_refuses():

@@ -57,6 +57,12 @@ class HsmCreation(Inputs):
     """The faulty HSM that it is to replace, unless AWS does that first."""
     reason: str | None = None
     """What the operator has given for `--allow-degraded`, even if no check needed that."""
+    updates_clients: bool = False
+    """Whether the plan updates the client hosts. Like the next two fields, it only serves to suggest another AZ."""
+    skips_clients: bool = False
+    """Whether the operator has declined the updates that the context asks for."""
+    stale_reason: str | None = None
+    """What the operator has given for `--allow-stale-clients`."""
 
 
 @dataclass(frozen=True, kw_only=True)
