@@ -172,6 +172,22 @@ def test_a_trust_anchor_that_vanishes_may_be_lost_only_if_an_hsm_has_left(team, 
     assert ("Trust anchor 0x01 is no longer on any HSM" in alarms(finder)) is has_hsm_left
 
 
+@pytest.mark.parametrize("state", [HsmState.ACTIVE, HsmState.DEGRADED])
+def test_a_trust_anchor_may_be_lost_with_a_failed_hsm_that_leaves_during_a_check(team, finder, state):
+    billing = team.billing
+    _, holder = billing.reached
+    billing.policy_faults = {"anchor"}
+    run(finder, "sync check billing")
+    billing.set_dead(holder, is_dead=True)
+    team.cloud.set_state(billing.cluster_id, holder, state)
+    billing.policy_faults = {"no anchor"}
+    finder.clock.sleep(10 * MINUTE)
+    team.cloud.begin_replacement(billing.cluster_id, holder)
+    finder.clock.sleep(REPLACEMENT_TAKES - 1)
+    finder.run("sync check --all-clusters")
+    assert "Trust anchor 0x01 is no longer on any HSM" in run(finder, "status billing").out
+
+
 def without_hosts(machine, *names, context_name="prod"):
     context = machine.context
     sections = {
@@ -238,6 +254,10 @@ def test_a_colleague_with_another_password_is_told_how_the_refusal_ends(finder, 
     use_password(colleague, ADMIN_PASSWORD)
     assert f"sync dismiss password:{OWNERS[0]} --reason REASON" in colleague.run("status orders").out
     assert "sync dismiss" not in finder.run("status orders").out
+
+
+def test_the_help_says_how_to_dismiss_a_password(finder):
+    assert "password:USER" in finder.run("sync dismiss --help").out
 
 
 def test_the_dismissal_of_a_password_leaves_the_users_other_problems(team, finder, colleague):

@@ -36,9 +36,9 @@ class Dismissal:
 def dismiss(session: Session, name: str, cluster: str | None, reason: str, break_glass: str) -> int:
     """Dismiss a problem that an earlier check found, such as a lost key that is not needed.
 
-    NAME is a key's label or reference, a user, a client host, "check" for an incomplete check, or "other-machines" for
-    what a team's other machines have found on themselves. The problem no longer shows in `status` or blocks the removal
-    of an HSM, until a check finds it again.
+    NAME is a key's label or reference, a user, "password:USER" for only that user's refused password, a client host,
+    "check" for an incomplete check, or "other-machines" for what a team's other machines have found on themselves. The
+    problem no longer shows in `status` or blocks the removal of an HSM, until a check finds it again.
 
     A stored certificate that expires is named by its label, or by the fingerprint in `status`. It stays dismissed.
     """

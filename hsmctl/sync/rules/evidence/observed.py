@@ -314,8 +314,10 @@ def _sightings(report: CoverageReport, problems: Sequence[OpenProblem], subjects
 def _anchor_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]) -> Iterator[tuple[str, Sighting]]:
     """Yield what the list of trust anchors shows about open problems.
 
-    An anchor that is no longer listed was deregistered, unless an HSM has left that may have had its only copy.
+    An anchor that is no longer listed was deregistered, unless an HSM has left that may have had its only copy. One
+    that had failed when the check began counts as gone, because AWS may have replaced it before the listing.
     """
+    listed_ids = set(evidence.member_ids).difference(evidence.degraded, evidence.unhealthy)
     coverages = {anchor.reference: anchor.coverage for anchor in evidence.anchors or ()}
     for problem in problems:
         finding = problem.finding
@@ -324,7 +326,7 @@ def _anchor_sightings(evidence: ClusterEvidence, problems: Sequence[OpenProblem]
         if coverages.get(finding.name) == FULL:
             yield finding.problem_id, Sighting.IN_ORDER
         elif finding.name not in coverages:
-            has_hsm_left = not {*problem.found_in.scope.hsms} <= {*evidence.member_ids}
+            has_hsm_left = not listed_ids.issuperset(problem.found_in.scope.hsms)
             yield finding.problem_id, Sighting.ABSENT if has_hsm_left else Sighting.DELETED
 
 
