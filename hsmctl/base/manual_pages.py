@@ -67,13 +67,13 @@ def section_named(words: str) -> str | None:
     A single word names no section, since it is more likely a subject to search for.
     """
     name = anchor(words)
-    found = [
+    sections = [
         text
         for page in page_names()
         for heading, text in _section_texts(page).items()
         if name in (heading, f"{page}-{heading}")
     ]
-    return found[0] if len(found) == 1 and "-" in name else None
+    return sections[0] if len(sections) == 1 and "-" in name else None
 
 
 def _section_texts(page: str) -> dict[str, str]:

@@ -9,6 +9,7 @@ from support.key.key_sites import token_site
 from support.key.outside_ca import OutsideCa, as_pem
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.key.finding.stored_chains import StoredChains
 
 ISSUER = "'pkcs11:object=first-ca-1;type=cert'"
 
@@ -275,3 +276,7 @@ def test_a_label_for_a_key_of_keytool_ends_its_alias(site):
     site.plant_as("keytool", "ec", "jars")
     (key_id,) = {row["key_id"] for row in site.rows()}
     assert "no longer finds it by the alias jars" in warnings(site, f"rename 'id:{key_id}' releases")
+
+
+def test_a_damaged_certificate_lacks_no_issuer():
+    assert not StoredChains([]).lacks_issuer(b"damaged")

@@ -126,7 +126,7 @@ class CertificateRenewal(Service):
             repeat = Command("key cert import", cluster=SAME_CLUSTER, options={"--chain": True}, repeats=True)
             raise Conflict(what, why, repeat)
         der = bytes(renewal.certificate.template["value"])
-        if old_issuers and not issuers and not is_way_back and StoredChains(renewal.objects).would_lack_issuer(der):
+        if old_issuers and not issuers and not is_way_back and StoredChains(renewal.objects).lacks_issuer(der):
             why = "Java and jarsigner need its new issuer, which is neither stored nor in the file"
             raise Conflict(what, why, "add the issuer's certificate to the file, and give --chain")
         if cluster_id := renewal.replica.known_cluster_id:

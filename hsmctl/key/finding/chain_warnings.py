@@ -152,7 +152,7 @@ def _unfinished_renewal_warnings(
     if key_id and with_id and with_id <= lost:
         set_id = Command("key set", exact_uris(objects)(newest), f"id={key_id.hex()}", cluster=SAME_CLUSTER)
         yield f"{keeps}, which lacks its id; for Java to find it, run: " + set_id
-    if chains.issuers(lost) and chains.lacks_issuer(newest):
+    if chains.issuers(lost) and chains.lacks_issuer(newest.der):
         yield f"{keeps}, whose issuer is not stored; for Java and jarsigner, import it again with --chain"
 
 

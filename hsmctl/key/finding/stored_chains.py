@@ -62,17 +62,19 @@ class StoredChains:
             if issuer in deleted and not any(self._replaces(other, issuer, now) for other in remaining)
         ]
 
-    def lacks_issuer(self, certificate: Key) -> bool:
-        """Return whether another CA has signed a certificate, and no certificate of that CA is stored."""
-        parsed = self._parsed.get(certificate)
-        return parsed is not None and not (self._signers_of(certificate) or is_issued_by(parsed, parsed))
+    def lacks_issuer(self, der: bytes) -> bool:
+        """Return whether another CA has signed a certificate, and no certificate of that CA is stored.
 
-    def would_lack_issuer(self, der: bytes) -> bool:
-        """Return the same for a certificate that is not stored yet."""
+        The certificate itself need not be stored.
+        """
         from cryptography import x509
 
-        parsed = x509.load_der_x509_certificate(der)
-        namesakes = (self._parsed[key] for key in self._by_subject.get(issuer_of(parsed), ()))
+        try:
+            parsed = x509.load_der_x509_certificate(der)
+            issuer_name = issuer_of(parsed)
+        except (KeyError, TypeError, ValueError, x509.InvalidVersion):
+            return False
+        namesakes = (self._parsed[key] for key in self._by_subject.get(issuer_name, ()))
         return not any(is_issued_by(parsed, candidate) for candidate in (parsed, *namesakes))
 
     def renewed_by(self, issuer: Key, now: datetime) -> list[Key]:
