@@ -16,6 +16,7 @@ from hsmctl.cluster.rules.past_drills import (
     DrillFaults,
     PastDrill,
     failure_of_backup,
+    has_failed_twice,
     next_drill,
     past_drills,
     rechecked_failures,
@@ -51,6 +52,14 @@ def test_the_next_drill_waits_for_a_newer_backup(created, waits):
 def test_a_failed_drill_spoils_a_fresh_backup_and_does_not_hide_an_old_one(freshness, shown):
     age = BackupAge(cluster_id=CLUSTER, freshness=freshness, newest=None, age=None)
     assert with_drills(age, [FAILED]).freshness is shown
+
+
+@pytest.mark.parametrize(("passed_manifest", "is_twice"), [("same", False), ("other", True)])
+def test_a_failure_before_a_pass_with_the_same_manifest_is_not_counted(passed_manifest, is_twice):
+    newest = replace(FAILED, manifest_sha256="same")
+    passed = replace(newest, backup_at=NOW - HOUR, passed=True, manifest_sha256=passed_manifest)
+    oldest = replace(newest, backup_at=NOW - 2 * HOUR)
+    assert has_failed_twice(newest, [newest, passed, oldest]) is is_twice
 
 
 FAULTS = DrillFaults(manifest_at=NOW, entries={"0x01": "digest"}, owners=("payments",))

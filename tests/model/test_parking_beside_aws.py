@@ -5,6 +5,7 @@ from support.model.cloud import Reading
 from support.model.last_copies import is_checked, playing, waits
 from support.model.timeline import HOUR, MINUTE
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.extended
@@ -90,4 +91,13 @@ def test_an_hsm_that_dies_meanwhile_is_not_deleted_last(is_mute):
             scene.run(f"operation resume {operation_id} --confirm 4d5e6f")
         assert not scene.cloud.open_operations
         assert scene.run(f"{PARK} --allow-unequal dead").code == ExitCode.OK
+        assert list(scene.cluster.former_hsms)[-1] == working_id
+
+
+def test_a_deletion_is_awaited_before_a_failed_hsm_changes_the_plan():
+    with playing("plain", is_checked) as scene:
+        *_, working_id, last_id = scene.cluster.hsms
+        after_step(scene, 1, lambda: scene.cloud.set_state(scene.cluster.cluster_id, last_id, HsmState.DEGRADED))
+        ran = scene.run(f"{PARK} --allow-unequal dead")
+        assert ran.code == ExitCode.OK, ran.out + ran.err
         assert list(scene.cluster.former_hsms)[-1] == working_id
