@@ -53,7 +53,8 @@ def test_a_plain_status_remembers_the_surplus_of_an_hsm_that_has_gone_mute():
         assert f"A key may be lost: {scene.faulty} counted more" in status(scene)
 
 
-def test_equal_totals_are_not_called_a_surplus_because_of_a_key_that_was_copied_unseen():
+@pytest.mark.parametrize("checks", [[], [Step("check_host", 535, machine=1)]], ids=["no check", "a check without keys"])
+def test_equal_totals_are_not_called_a_surplus_because_of_a_key_that_was_copied_unseen(checks):
     setting = Setting(
         seed=10,
         reads_each_hsm=True,
@@ -71,9 +72,30 @@ def test_equal_totals_are_not_called_a_surplus_because_of_a_key_that_was_copied_
         Step("lose_user", 890),
         Step("wait_minutes", 170),
         Step("remove_hsm", 410, machine=1),
+        *checks,
         Step("replace_hsm_outside", 303),
     ]
     assert violation(setting, steps, monitors_every=40) == ""
+
+
+def is_planned_for_removal(scene):
+    scene.run(f"hsm remove {scene.faulty} --dry-run")
+
+
+GETS_LAST_COPY = (gets_new_key, waits(HOUR))
+
+
+@pytest.mark.parametrize(
+    "events",
+    [
+        pytest.param((*GETS_LAST_COPY, is_checked), id="a new listing"),
+        pytest.param((*GETS_LAST_COPY, is_checked, status), id="a status after that listing"),
+        pytest.param((*GETS_LAST_COPY, *GETS_LAST_COPY, status), id="a higher total"),
+    ],
+)
+def test_a_surplus_is_counted_on_an_hsm_that_was_only_out_of_step(events):
+    with playing("unlisted user", lacks("kek-1"), waits(HOUR), is_planned_for_removal, *events, is_replaced) as scene:
+        assert f"A key may be lost: {scene.faulty} counted more" in status(scene)
 
 
 def test_the_printed_dismissal_ends_it():

@@ -87,7 +87,7 @@ def surplus_observation(hsms: Iterable[LeavingHsm], now: datetime) -> Observatio
         stored = open_surpluses(hsm.decision.problems).get(hsm.hsm_id)
         copies = [] if hsm.has_equal_counts and not hsm.has_failed else hsm.for_repair(hsm.copies_at_risk())
         if unnamed_copies := [copy for copy in copies if not _has_own_problem(copy, hsm)]:
-            finding = _finding(hsm, unnamed_copies, was_counted=bool(stored and _details(stored).is_counted))
+            finding = _finding(hsm, unnamed_copies, stored)
             if stored is None or stored.finding.details != finding.details:
                 findings.append(finding)
         elif stored and (any(copy.surplus or copy.is_user for copy in copies) or _was_compared(hsm, _details(stored))):
@@ -110,9 +110,9 @@ def _was_compared(hsm: LeavingHsm, stored: _Details) -> bool:
     return not hsm.doubt and bool(hsm.decision.staying_ids) and (has_user_counts or not stored.has_user)
 
 
-def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], *, was_counted: bool) -> StoredFinding:
+def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], stored: OpenProblem | None) -> StoredFinding:
     has_ended = hsm.last_counted_at != NEVER and hsm.decision.now - hsm.last_counted_at > FRESH
-    is_inferred = _rests_on_unlisted_key(hsm) and not was_counted
+    is_inferred = _is_inferred(hsm, stored)
     details = _Details(
         has_key=not all(copy.is_user for copy in copies),
         has_user=any(copy.is_user for copy in copies),
@@ -130,11 +130,17 @@ def _finding(hsm: LeavingHsm, copies: Sequence[CopyAtRisk], *, was_counted: bool
     )
 
 
-def _rests_on_unlisted_key(hsm: LeavingHsm) -> bool:
-    """Return whether its total is equal, and the key that it once lacked can no longer be listed, so may be back."""
+def _is_inferred(hsm: LeavingHsm, stored: OpenProblem | None) -> bool:
+    """Return whether its total is equal, and the key that it once lacked was not listed again, so may be back."""
+    lacked = lacked_keys(hsm.decision.problems, hsm.hsm_id)
+    if not lacked or hsm.totals.surplus:
+        return False
+    if stored and _details(stored).is_counted:
+        return False
+    if stored and all(problem.found_in.at <= stored.found_in.at for problem in lacked):
+        return True
     unlisted = {keys_of(owner) for owner in hsm.decision.unlisted_owners or ()}
-    lacked = {problem.finding.subject for problem in lacked_keys(hsm.decision.problems, hsm.hsm_id)}
-    return bool(lacked) and lacked <= unlisted and not hsm.totals.surplus
+    return all(problem.finding.subject in unlisted for problem in lacked)
 
 
 def _details(problem: OpenProblem) -> _Details:
