@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import UsageError
+from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind, is_stored
-from hsmctl.base.secret_rounds import RecentSecrets
+from hsmctl.base.secret_rounds import RecentSecrets, new_round
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import (
     PLACEHOLDER,
@@ -92,6 +92,24 @@ class Logins:
         if setting.user:
             _refuse_whole_pin(setting.user, password)
         return Login(setting.user, password)
+
+    def replacement_for(self, refused: Login) -> Login | None:
+        """Return the login with the password that its store has now; None if that is the same, or cannot be read.
+
+        A source that may open a dialog is not read again.
+        """
+        source = refused.password.source
+        if source is None or source.may_ask:
+            return None
+        try:
+            with new_round():
+                password = self.secret(source, Prompt(PromptKind.PASSWORD, refused.user), None)
+            _refuse_whole_pin(refused.user, password)
+        except Interrupted:
+            raise
+        except HsmctlError:  # the caller reports the refusal
+            return None
+        return None if password == refused.password else replace(refused, password=password)
 
     def find(self, target: Replica | Cluster | str | None, user: str = "") -> LoginSetting:
         """Return who logs in to a replica or a cluster, without reading the password.

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, TimedOut
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, PinRefused, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out, run_within, timeout_outcome
 from hsmctl.base.progress import Activity, record_activity
@@ -221,20 +221,27 @@ class KeyListings(Service):
         has_ended = threading.Event()
         activities: dict[str, Activity] = {}
 
+        def list_as(login: Login) -> _UserKeys:
+            if has_ended.is_set():
+                raise timeout_outcome(login.user).error
+            read = partial(self._list_user_keys, login=login, after_listing=after_listing, having=having)
+            if only_count:
+                read = partial(_count_user_keys, login=login)
+            try:
+                return read(console, wait)
+            except KeyUnavailable as refusal:
+                return self._retry_without_availability_check(refusal, console, read, wait)
+
         def list_keys(user: str) -> _UserKeys:
             with free_sessions, record_activity() as activity:
                 activities[user] = activity
-                if has_ended.is_set():
-                    raise timeout_outcome(user).error
-                read = partial(
-                    self._list_user_keys, login=logins_by_user[user], after_listing=after_listing, having=having
-                )
-                if only_count:
-                    read = partial(_count_user_keys, login=logins_by_user[user])
                 try:
-                    return read(console, wait)
-                except KeyUnavailable as refusal:
-                    return self._retry_without_availability_check(refusal, console, read, wait)
+                    return list_as(logins_by_user[user])
+                except PinRefused:  # the password may have been rotated since it was read
+                    new_login = self.connection.logins.replacement_for(logins_by_user[user])
+                    if new_login is None:
+                        raise
+                    return list_as(new_login)
 
         try:
             outcomes = dict(fan_out(tuple(logins_by_user), list_keys, clock=self.clock, deadline=deadline))

@@ -8,8 +8,8 @@ from support.host.memory_clients import ADMIN_PASSWORD, MemorySession
 from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
 from support.world import CLUSTER, HSMS, World
 
-from hsmctl.base.errors import Interrupted, Unreachable
-from hsmctl.base.secret import Secret
+from hsmctl.base.errors import Interrupted, PinRefused, Unreachable
+from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.listing.key_count import HighestKeyCount
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
@@ -90,6 +90,43 @@ def test_one_user_that_fails_costs_only_its_own_keys(world, tmp_path, fault):
     assert listing.listed_by == ("billing", "payments")
     assert listing.scope.unlisted_users == tuple(listing.errors) == ("crypto_user",)
     assert world.consoles.cluster.attempts.count("crypto_user") == (fault == "refused")
+
+
+def listed_after_rotation(world, folder, new_password, source=None):
+    """List keys, when the file of billing's password changes between its read and the login."""
+    context = context_with_passwords(folder, "billing", "payments")
+    if source:
+        context = replace(context, passwords={**context.passwords, "billing": source})
+    stored_password(folder, "billing", "the old password")
+    connection = world.hsmctl(context)
+    listings = connection.use(KeyListings)
+    with connection.console.open(CLUSTER) as console:
+        logins = listings.logins(CLUSTER, console.users())
+        stored_password(folder, "billing", new_password)
+        return listings.list_on_console(console, logins)
+
+
+def test_a_password_that_is_rotated_just_before_the_login_costs_no_keys(world, tmp_path):
+    assert listed_after_rotation(world, tmp_path, ADMIN_PASSWORD).scope.complete
+
+
+@pytest.mark.parametrize("stored", ["the old password", "", "billing:a whole PIN"])
+def test_the_refusal_stands_without_a_usable_new_password(world, tmp_path, stored):
+    listing = listed_after_rotation(world, tmp_path, stored)
+    assert isinstance(listing.errors["billing"], PinRefused)
+    assert world.consoles.cluster.attempts.count("billing") == 1
+
+
+def test_a_program_that_may_open_a_dialog_is_not_asked_again_after_a_refusal(world, tmp_path):
+    program = Source(SourceKind.COMMAND, ("head", str(tmp_path / "billing.password")))
+    assert "billing" in listed_after_rotation(world, tmp_path, ADMIN_PASSWORD, program).errors
+
+
+def test_a_refused_typed_password_is_not_asked_for_again(world, tmp_path):
+    context = context_with_passwords(tmp_path, crypto_users=("payments",))
+    answers = [ADMIN_PASSWORD, "mistyped password"]
+    listing = listed(world, context, lambda _: Secret(answers.pop()), may_prompt=True)
+    assert isinstance(listing.errors["payments"], PinRefused)
 
 
 def test_a_named_user_that_the_cluster_lacks_is_an_error_but_hides_no_key(world, tmp_path):
