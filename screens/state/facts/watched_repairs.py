@@ -89,6 +89,8 @@ class _OpenRepair(NamedTuple):
     about: str
     repair: Repair
     first_seen: datetime
+    has_plan: bool
+    """Whether a plan was seen to carry it out. The status can still list the problem after that plan has ended."""
 
 
 class WatchedRepairs:
@@ -132,10 +134,14 @@ class WatchedRepairs:
         problems = [problem for problem in status.problems if problem.topic in (StatusTopic.KEYS, StatusTopic.HSM)]
         for problem in problems:
             if problem.remedy.repair and problem.remedy.repair.title:
-                first_seen = watched.first_seen if watched and watched.about == problem.about else now
+                first_seen = now
+                has_plan = any(map(_is_whole_repair, changes))
+                if watched and watched.about == problem.about:
+                    first_seen = watched.first_seen
+                    has_plan = has_plan or watched.has_plan
                 repair = problem.remedy.repair
-                repair = replace(repair, is_one_plan=repair.is_one_plan or any(map(_is_whole_repair, changes)))
-                self._open[cluster_id] = _OpenRepair(problem.about, repair, first_seen)
+                repair = replace(repair, is_one_plan=repair.is_one_plan or has_plan)
+                self._open[cluster_id] = _OpenRepair(problem.about, repair, first_seen, has_plan)
                 self.finished.pop(cluster_id, None)
                 return
         if any(problem.severity is StatusSeverity.CRITICAL for problem in problems):
