@@ -230,7 +230,7 @@ def _prefer_read_hsms(finding: SyncFinding, problem: OpenProblem, cluster: Clust
 
 def _vanished_anchor(reference: str, missed_at: datetime, cluster_id: str) -> SyncFinding:
     """Return the finding for a trust anchor that some HSMs had, and that none has since an HSM has left."""
-    says = "is no longer on any HSM, and may have gone with an HSM that has left"
+    says = "is no longer on any HSM, and may have gone with an HSM that has failed or left"
     register = Command("mtls register", Blank("FILE"), cluster=cluster_id)
     dismiss = Command("sync dismiss", reference, cluster=cluster_id, options={"--reason": Blank("REASON")})
     steps = (
