@@ -303,7 +303,7 @@ def differences(then: Entry, now: Entry) -> dict[str, str]:
     found = {}
     if then.ended != now.ended:
         found[then.ended] = now.ended
-    else:
+    if then.ended.partition(",")[0] == now.ended.partition(",")[0]:  # the same exit code, on whichever streams
         compare(then.answer, now.answer, "", found, then.grows)
     corrected = [re.escape(each).replace(r"\[\]", r"\[\d+\]") for each in then.corrected]
     return {where: what for where, what in found.items() if not any(re.match(each, where) for each in corrected)}

@@ -50,6 +50,12 @@ def test_a_catalogue_may_grow_and_a_corrected_value_may_differ() -> None:
     assert not seen({"data": {"age": 1}}, {"data": {"age": 2}}, corrected={"data.age": "it was in minutes"})
 
 
+def test_an_answer_is_still_compared_if_only_its_streams_were_corrected() -> None:
+    then = play.Entry("hsmctl", ended="exit 0, stdout", answer={"a": 1}, corrected={"exit 0, stdout": "it warns"})
+    now = play.Entry("hsmctl", ended="exit 0, stdout and stderr", answer={"a": 2})
+    assert list(play.differences(then, now)) == ["a"]
+
+
 def test_a_count_that_may_grow_must_not_fall() -> None:
     assert not seen({"series": 35}, {"series": 41}, grows=["series"])
     assert seen({"series": 35}, {"series": 34}, grows=["series"]) == ["series"]
