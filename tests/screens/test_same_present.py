@@ -20,7 +20,9 @@ from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.fix import FixAction, open_fix
 from hsmctl.screens.state.facts.running_change import RunningChange
-from hsmctl.state.remember import store
+from hsmctl.state.recall import recall
+from hsmctl.state.remember import remember, store
+from hsmctl.state.rules.observation import Observation, Scope, Sighting
 from hsmctl.status.rules.own_check import with_cluster
 from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.status import cluster_status
@@ -67,7 +69,8 @@ async def test_the_overview_follows_the_network_view():
             await stage.sees(f"{sign} Network", f"{sign} app1")
 
 
-async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick():
+@pytest.mark.parametrize("is_put_down_to_hsm", [False, True])
+async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick(is_put_down_to_hsm):
     world, cluster, connection = with_network()
     hsm = cluster.hsms[0]
     world.estate.sick = {hsm.hsm_id}
@@ -75,6 +78,9 @@ async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick():
         client="app1", hsm_id=hsm.hsm_id, address=hsm.address, at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
     )
     store(world.history, cluster.cluster_id, [probe.to_observation()])
+    if is_put_down_to_hsm:
+        ending = Observation(at=NOW, scope=Scope(), sightings={" ".join(probe.subject): Sighting.DELETED})
+        remember(world.history, cluster.cluster_id, recall(world.history, cluster.cluster_id, NOW), [ending])
     async with staged(connection, SIZE, every=NEVER) as stage:
         await stage.press("v")
         await stage.sees("unhealthy", "× Network")

@@ -7,7 +7,7 @@ read the results with `past_probes`. The keys in an observation's `details` are 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
@@ -77,8 +77,12 @@ class PastProbe:
         return replace(observation, findings=(finding,))
 
 
-def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
-    """Return the last probe of each client and address, unless it failed and was dismissed."""
+def past_probes(observations: Sequence[Observation], unhealthy_ids: Collection[str] = ()) -> list[PastProbe]:
+    """Return the last probe of each client and address, unless it failed and that problem has ended.
+
+    Args:
+        unhealthy_ids: HSMs whose failed probes still hold, although they are no problem of the client.
+    """
     open_subjects = {problem.finding.subject for problem in unclosed_problems(observations)}
     probes = {}
     for observation in observations:
@@ -94,7 +98,9 @@ def past_probes(observations: Sequence[Observation]) -> list[PastProbe]:
                     why=str(why),
                 )
     return [
-        probe for probe in probes.values() if probe.verdict is NetVerdict.REACHABLE or probe.subject in open_subjects
+        probe
+        for probe in probes.values()
+        if probe.verdict is NetVerdict.REACHABLE or probe.subject in open_subjects or probe.hsm_id in unhealthy_ids
     ]
 
 
