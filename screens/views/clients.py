@@ -331,8 +331,12 @@ class ClientsScreen(BaseScreen):
         self.show()
 
     async def _load_stored_probes(self) -> None:
+        clusters = self.fleet.clusters or ()
+        unhealthy_ids: set[str] = set()
+        for facts in filter(None, map(self.fleet.facts, clusters)):
+            unhealthy_ids.update(hsm.hsm_id for hsm in facts.cluster.hsms if facts.is_unhealthy(hsm.hsm_id))
         try:
-            self._probes = await call(partial(read_probes, self.session.connection, self.fleet.clusters or ()))
+            self._probes = await call(partial(read_probes, self.session.connection, clusters, unhealthy_ids))
         except HsmctlError as error:
             self.warn(error_text(error))
 

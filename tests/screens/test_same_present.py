@@ -87,6 +87,8 @@ async def test_a_client_whose_test_failed_at_an_unhealthy_hsm_has_no_tick(is_put
         await stage.sees_line("× app1", "test failed")
         await stage.press("5")
         await stage.sees("× app1", "UTC, failed: lost")
+        await stage.press("@")
+        await stage.sees(f"did not reach {hsm.hsm_id}")
 
 
 async def test_a_host_on_which_cloudhsm_cli_has_just_connected_is_tested():

@@ -7,7 +7,7 @@ suggested fix.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -354,13 +354,14 @@ def read_host(connection: Connection, host: str) -> HostReading:
     return HostReading(state, checks, is_set_up=bool(served_ids), at=connection.clock.now())
 
 
-def read_probes(connection: Connection, clusters: Iterable[Cluster]) -> dict[str, list[PastProbe]]:
+def read_probes(
+    connection: Connection, clusters: Iterable[Cluster], unhealthy_ids: Collection[str] = ()
+) -> dict[str, list[PastProbe]]:
     """Return the stored connection tests by cluster id, without those of HSMs that are gone."""
     probes = {}
     for cluster in clusters:
         addresses = hsm_addresses(cluster)
-        stored = past_probes(
-            recall_if_readable(connection.history, cluster.cluster_id, connection.clock.now()).observations
-        )
+        memory = recall_if_readable(connection.history, cluster.cluster_id, connection.clock.now())
+        stored = past_probes(memory.observations, unhealthy_ids)
         probes[cluster.cluster_id] = [probe for probe in stored if probe.address in addresses]
     return probes
