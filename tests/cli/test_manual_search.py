@@ -7,6 +7,8 @@ from support.world import World
 from hsmctl.app.manual_search import search_manual
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 TASKS = {
     "users: Unlock a user": ["locked", "locked out", "user locked out", "wrong password"],
     "users: Manage an application's password": ["leaked password"],

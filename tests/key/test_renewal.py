@@ -16,6 +16,8 @@ from support.key.outside_ca import OutsideCa, as_pem
 from hsmctl.app import forms
 from hsmctl.base.errors import DeviceError, ExitCode
 
+pytestmark = pytest.mark.extended
+
 ROOT = OutsideCa("Root")
 ISSUING = OutsideCa("Issuing", ROOT)
 REFUSED = (ExitCode.CONFLICT,)

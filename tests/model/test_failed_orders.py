@@ -14,6 +14,8 @@ from support.sample_cluster import ZONES
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 WORD = "4d5e6f"
 ADD = f"hsm add orders --zone {ZONES[0]}"
 ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, "CloudHsmInvalidRequestException", "ThrottlingException"]

@@ -17,6 +17,8 @@ from support.world import CLUSTER, REGION, ZONES, lab_context
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.recovery.rules.manifest import Mismatch
 
+pytestmark = pytest.mark.extended
+
 WEST = "eu-west-1"
 OLD_KEYS = (owned_key(1, "kek", "crypto_user"), owned_key(2, "tokens", "payments"), owned_key(3, "jobs", "batch"))
 OLD_CARDS = owned_key(4, "cards", "payments", check_value="0x000001", attributes={"extractable": True})

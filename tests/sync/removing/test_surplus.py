@@ -24,6 +24,8 @@ from support.model.walk import Setting, Step, violation, walking
 
 from hsmctl.base.errors import ExitCode
 
+pytestmark = pytest.mark.extended
+
 CONFIRM = "--confirm 4d5e6f"
 HAS_SURPLUS = ("unlisted user", gets_new_key, waits(HOUR))
 
