@@ -172,7 +172,8 @@ def test_after_the_cure_each_check_that_proves_it_ends_the_problem_for_everybody
 @pytest.mark.sample(law=12, cases=["stranded by a removal"])
 @pytest.mark.extended
 @pytest.mark.parametrize("name", KINDS)
-def test_after_the_cure_pasting_what_status_prints_ends_the_problem(name):
+def test_after_the_cure_pasting_what_status_prints_ends_the_problem(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # `sync evidence` writes a file
     kind = KINDS[name]
     with problem_found(kind) as (finder, colleague, cure):
         cure()
