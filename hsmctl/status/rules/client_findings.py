@@ -196,10 +196,9 @@ def _current_probes(facts: Facts) -> Iterator[PastProbe]:
         problem.finding.subject for problem in unclosed_problems(facts.observations) if is_host_gone(problem, facts)
     }
     hosts_of_others = facts.context_clients - facts.clients
-    unhealthy_ids = {hsm_id for hsm_id in addresses if facts.is_unhealthy(hsm_id)}
     probes = [
         probe
-        for probe in past_probes(facts.observations, unhealthy_ids)
+        for probe in past_probes(facts.observations, facts.unhealthy_ids)
         if probe.subject not in gone and probe.client not in hosts_of_others
     ]
     yield from (probe for probe in probes if probe.address in addresses.get(probe.hsm_id, ()))

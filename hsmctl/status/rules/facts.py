@@ -218,7 +218,7 @@ class Facts:
             actions=self.actions,
             own_roster=self.own_roster,
             interrupted=[name for name in value_or(self.open_operations, ()) if name not in self.failed_checks],
-            unhealthy=[hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)],
+            unhealthy=self.unhealthy_ids,
             key_counts=series.get(KEY_METRIC, {}),
             user_counts=series.get(USER_METRIC, {}),
             failed_counts=self.failed_counts,
@@ -242,6 +242,11 @@ class Facts:
         if not series:
             return hsm_id in self._once_mute_ids
         return series[-1].value > 0
+
+    @property
+    def unhealthy_ids(self) -> list[str]:
+        """The ACTIVE HSMs that are unhealthy."""
+        return [hsm.hsm_id for hsm in self.cluster.active_hsms if self.is_unhealthy(hsm.hsm_id)]
 
     @cached_property
     def _once_mute_ids(self) -> set[str]:
