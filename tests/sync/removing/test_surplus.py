@@ -131,6 +131,13 @@ def test_equal_counts_do_not_end_it_on_a_failed_hsm():
         assert "A key may be lost" in status(scene)
 
 
+def test_a_surplus_that_the_others_have_outgrown_unseen_was_still_counted():
+    with playing("plain", gets_new_key, falls_silent, PAUSE, others_get_new_key, waits(20 * MINUTE)) as scene:
+        is_planned_for_removal(scene)
+        is_replaced(scene)
+        assert f"A key may be lost: {scene.faulty} counted more" in status(scene)
+
+
 def test_a_surplus_that_only_a_plan_has_reported_counts_too():
     with playing("unlisted user", gets_new_key) as scene:
         scene.run("cluster scale orders --to 1 --dry-run")
