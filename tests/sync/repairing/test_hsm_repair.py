@@ -13,6 +13,8 @@ from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
 from hsmctl.state.remember import remember_deletion, store
 
+pytestmark = pytest.mark.extended
+
 KMS_KEY = "kek-90"
 
 
@@ -102,6 +104,7 @@ def beside_kms():
         yield started
 
 
+@pytest.mark.sample(law=9, cases=["{}-*"])
 @pytest.mark.parametrize("fault", [Incident.lose_key, Incident.die, Incident.degrade])
 @pytest.mark.parametrize(
     "setting",
@@ -143,6 +146,7 @@ def test_the_only_hsm_is_replaced_without_an_override(incident, age):
     assert ran.code == ExitCode.OK, ran.err
 
 
+@pytest.mark.sample(law=10)
 def test_the_only_hsm_stays_if_its_backup_lacks_a_key(incident):
     def join_from_an_old_backup(hsm_id):
         incident.join_from_any_hsm(hsm_id)
@@ -348,6 +352,7 @@ def test_a_monitor_that_reports_the_key_late_does_not_keep_the_hold(incident):
     assert not late_reports
 
 
+@pytest.mark.sample(law=10)
 def test_a_healthy_hsm_is_refused(incident):
     incident.assert_stopped(incident.repair(), "is not known to be faulty", bought=0)
 
@@ -406,6 +411,7 @@ def test_a_dead_hsm_beside_an_older_one_of_its_az_gets_a_new_one(incident):
     assert len(incident.cluster.hsms) == 4
 
 
+@pytest.mark.sample(law=10)
 def test_if_the_new_hsm_lacks_the_key_too_it_stops_and_later_goes_on(incident):
     incident.lose_key()
     incident.after_joining = lambda hsm_id: incident.cluster.lose("kek-1", [hsm_id])
@@ -442,6 +448,7 @@ def test_a_last_copy_that_appears_after_the_purchase_stops_it(beside_kms, name, 
     beside_kms.assert_stopped(beside_kms.repair(), why, bought=1)
 
 
+@pytest.mark.sample(law=10)
 def test_a_last_copy_that_appears_during_the_wait_stops_the_purchase(beside_kms):
     beside_kms.lose_key()
     beside_kms.cloud.timeline.later(MINUTE, lambda: beside_kms.leave_sole_copy(KMS_KEY))
@@ -465,6 +472,7 @@ def test_a_missing_key_of_kms_could_hide_a_last_copy(beside_kms):
     assert not any("--repair" in line for line in beside_kms.advice())
 
 
+@pytest.mark.sample(law=10)
 @pytest.mark.parametrize("age", [0, 3 * HOUR, 40 * DAY])
 @pytest.mark.parametrize(("name", "why"), [("kek-2", "would destroy 1 key"), ("cu_batch", "counted more users")])
 def test_the_surplus_of_a_dead_hsm_never_ages_and_stops_only_the_deletion(incident, name, why, age):
