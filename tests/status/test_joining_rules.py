@@ -14,6 +14,7 @@ from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.change.storage import Hold
 from hsmctl.state.rules.observation import Method, Scope
+from hsmctl.state.rules.roster import FIRST_METRICS, Roster
 from hsmctl.status.rules.drill_leftovers import own_backups
 from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts
 from hsmctl.status.rules.own_check import with_check
@@ -270,6 +271,40 @@ def test_an_own_check_brings_newer_counts_and_all_that_was_not_recorded():
     assert with_check(before, replace(report(counts={}), observation=passed), NOW) == before
     for unrecorded in (memory_of(), Failed(Unreachable("history")), memory_of(replace(FAILED, position=NOW - SECOND))):
         assert with_check(replace(before, memory=unrecorded), check, NOW).coverage == Ok(check)
+
+
+def after_own_check(check, joined_after=NOW - SECOND, *, is_recorded=True, **more):
+    """The facts have the first counts of the third HSM, and the check ends after they were read."""
+    passed = verdict_only("in sync")
+    roster = Roster().after(replace(three_hsms(), hsms=three_hsms().hsms[:2]), joined_after)
+    counted = facts(passed, coverage=Ok(report()), own_roster=roster, **more)
+    return with_check(counted, replace(check, observation=passed if is_recorded else None), NOW)
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize(("age", "severity"), [(FIRST_METRICS, "pending"), (FIRST_METRICS + SECOND, "unknown")])
+def test_an_own_check_may_lack_the_counts_of_an_hsm_only_if_it_is_new(age, severity, is_recorded):
+    merged = after_own_check(report((5, 5), (1_020, 1_020)), NOW - age, is_recorded=is_recorded)
+    assert {problem.severity for problem in cluster_status(merged).problems} == {severity}
+
+
+def test_an_own_check_does_not_wait_for_a_new_hsm_that_has_counts():
+    check = replace(report(), findings=(replace(KEY, hsms=HSMS[2:]),))
+    assert after_own_check(check, is_recorded=False).new_hsms == frozenset()
+
+
+@pytest.mark.parametrize(("minutes", "severity"), [(3, "pending"), (20, "critical")])
+def test_an_own_check_gives_a_new_hsm_some_time_to_catch_up(minutes, severity):
+    times = [NOW - timedelta(minutes=age) for age in reversed(range(minutes))]
+    counts = dict(zip(HSMS, (5, 5, 4), strict=True))
+    series = {hsm_id: [Sample(at, count) for at in times] for hsm_id, count in counts.items()}
+    check = report(counts={KEY_METRIC: counts}, series={KEY_METRIC: series}, at=NOW, copies_take_time=True)
+    merged = after_own_check(check, times[0])
+    assert {problem.severity for problem in cluster_status(merged).problems} == {severity}
+
+
+def test_an_own_check_keeps_the_hsms_that_were_known_to_be_new():
+    assert after_own_check(report(), new_hsms=frozenset(HSMS[:1])).new_hsms == {HSMS[0]}
 
 
 def test_unfinished_work_counts_for_the_exit_code_unless_nothing_was_read():

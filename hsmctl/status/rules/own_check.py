@@ -18,7 +18,9 @@ from hsmctl.base.evidence import Ok, Outcome, value_or
 from hsmctl.state.rules.observation import Memory, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.status.rules.facts import Facts
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
+from hsmctl.sync.rules.evidence.arrivals import recent_arrivals
+from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, EvidenceLevel
+from hsmctl.sync.rules.evidence.cluster_findings import uncounted_hsms
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
 
 
@@ -53,10 +55,22 @@ def with_check(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
     """
     evidence = report.evidence
     if report.observation is None or value_or(facts.memory, Memory()).position <= report.observation.follows:
-        return replace(facts, coverage=Ok(report))
+        return _with_coverage(facts, report, ended)
     if facts.at > ended or not evidence.counts:
         return facts
-    return replace(facts, coverage=Ok(judge(_aws_evidence(evidence))))
+    return _with_coverage(facts, judge(_aws_evidence(evidence)), ended)
+
+
+def _with_coverage(facts: Facts, report: CoverageReport, ended: datetime) -> Facts:
+    """Return the facts with another report, and mark the new HSMs whose counts it lacks or doubts.
+
+    A check reads the counts when it begins. Facts that were read while it ran can have a new HSM's first counts, and so
+    no longer say that it is new.
+    """
+    about_counts = (finding for finding in report.findings if finding.kind is EvidenceKind.COUNT)
+    hsm_ids = {name for finding in about_counts for name in finding.hsms or uncounted_hsms(finding, report.evidence)}
+    new_ids = recent_arrivals(facts.situation.roster, facts.observations, hsm_ids, ended)
+    return replace(facts, coverage=Ok(report), new_hsms=facts.new_hsms | new_ids)
 
 
 def is_overtaken(after_check: Outcome[Memory] | None, present: Outcome[Memory] | None) -> bool:
