@@ -288,6 +288,12 @@ def test_an_own_check_may_lack_the_counts_of_an_hsm_only_if_it_is_new(age, sever
     assert {problem.severity for problem in cluster_status(merged).problems} == {severity}
 
 
+@pytest.mark.parametrize(("age", "read_at"), [(FIRST_METRICS, NOW + SECOND), (FIRST_METRICS + SECOND, NOW - SECOND)])
+def test_an_hsm_is_no_longer_new_if_the_facts_or_the_own_check_are_too_late(age, read_at):
+    merged = after_own_check(report((5, 5)), NOW - age, is_recorded=False, at=read_at)
+    assert merged.new_hsms == frozenset()
+
+
 def test_an_own_check_does_not_wait_for_a_new_hsm_that_has_counts():
     check = replace(report(), findings=(replace(KEY, hsms=HSMS[2:]),))
     assert after_own_check(check, is_recorded=False).new_hsms == frozenset()

@@ -132,7 +132,7 @@ class Facts:
     has_void_csr: Outcome[bool] | None = None
     """Whether the CSR that was fetched for the CA is no longer the cluster's."""
     new_hsms: frozenset[str] = frozenset()
-    """The HSMs without metrics that are known to have just joined."""
+    """The HSMs with too few metrics that are known to have just joined."""
     failed_counts: Mapping[str, RemovalCounts] = field(default_factory=dict)
     """As in `Situation`."""
     sessions: Outcome[Samples] | None = None

@@ -69,7 +69,7 @@ def _with_coverage(facts: Facts, report: CoverageReport, ended: datetime) -> Fac
     """
     about_counts = (finding for finding in report.findings if finding.kind is EvidenceKind.COUNT)
     hsm_ids = {name for finding in about_counts for name in finding.hsms or uncounted_hsms(finding, report.evidence)}
-    new_ids = recent_arrivals(facts.situation.roster, facts.observations, hsm_ids, ended)
+    new_ids = recent_arrivals(facts.situation.roster, facts.observations, hsm_ids, max(ended, facts.at))
     return replace(facts, coverage=Ok(report), new_hsms=facts.new_hsms | new_ids)
 
 
