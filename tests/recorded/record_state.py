@@ -27,6 +27,9 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
                   changed a password without it, and has noted its last counts in a refused repair
     owners/       a lab in which AWS has replaced an HSM, and a team whose machines have found a wrong CA (`monitor`,
                   which has the roster), a refused password of their own (`laptop`) and a wrong CA on `local` (`runner`)
+    unresolved/   a lab, and machines that have seen a surplus on an HSM that has left since (`surplus`), a host that
+                  did not connect (`connection`) or start its library (`library`), and a restore test that failed,
+                  passed and failed again (`drills`); `renewal` has replaced a certificate that was valid for a day
     config.toml   a configuration with every key
 """
 
@@ -72,7 +75,11 @@ OWNERS = ENVIRONMENT | {
     "HSMCTL_LAB_HOME": str(HOME / "owners" / "lab"),
     "HSMCTL_SHARED_STATE": lab_bucket.URL,
 }
-LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD, OWNERS)
+UNRESOLVED = ENVIRONMENT | {
+    "HSMCTL_STATE_HOME": str(HOME / "unresolved" / "state"),
+    "HSMCTL_LAB_HOME": str(HOME / "unresolved" / "lab"),
+}
+LABS = (ENVIRONMENT, UP, INCIDENT, REPAIR, DEAD, OWNERS, UNRESOLVED)
 UP_COMMAND = (
     "cluster up orders --hsms 2 --allow-single-az cheaper --retention 30 --tag owner=payments"
     " --sink secretsmanager:hsm/admin --second-sink ssm:/hsm/admin2 --confirm orders"
@@ -93,6 +100,7 @@ def main() -> None:
     HOME.mkdir(mode=0o700)
     try:
         shutil.copy(CONFIG, HOME)
+        leave_unresolved_problems(program)
         leave_owned_findings(program)
         begin_repair(program)
         leave_dead_hsm(program)
@@ -253,6 +261,84 @@ def leave_owned_findings(program: list[str]) -> None:
     run(program, "client", "check", "local", codes=(1,), env=runner)
     lab_bucket.LabBucket(run(program, "lab", "env", env=OWNERS)).save(folder / "bucket")
     run(program, "lab", "down", env=OWNERS)
+
+
+def leave_unresolved_problems(program: list[str]) -> None:
+    """Leave each problem, and a replaced certificate, on a machine of its own."""
+    run(program, "lab", "up", "--hsms", "3", "--azs", "3", "--seed-keys", "2", env=UNRESOLVED)
+    lose_a_surplus(program)
+    fail_host_tests(program)
+    renew_a_certificate(program)
+    fail_restore_tests(program)
+    run(program, "lab", "down", env=UNRESOLVED)
+    shutil.rmtree(UNRESOLVED["HSMCTL_STATE_HOME"])
+
+
+def unresolved_on(machine: str) -> dict[str, str]:
+    """The environment of a machine in `unresolved/`."""
+    return UNRESOLVED | {"HSMCTL_STATE_HOME": str(HOME / "unresolved" / machine)}
+
+
+def lose_a_surplus(program: list[str]) -> None:
+    """Let a machine count an extra key on a dead HSM, and delete that HSM without hsmctl."""
+    machine = unresolved_on("surplus")
+    cluster = run(program, "cluster", "list", "-o", "name", env=UNRESOLVED).strip()
+    hsm = run(program, "hsm", "list", "-o", "name", env=UNRESOLVED).split()[-1]
+    run(program, "lab", "fault", "inject", "key-sole", "--hsm", hsm, "--key", "db-kek-000", env=UNRESOLVED)
+    run(program, "sync", "check", "--via", "control", codes=(0, 1), env=machine)  # an idle lab counts on request
+    time.sleep(60 - time.time() % 60)  # or the next request replaces those counts
+    run(program, "lab", "fault", "inject", "node-down", "--hsm", hsm, env=UNRESOLVED)
+    run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=UNRESOLVED)
+    run(program, "sync", "check", "--via", "control", codes=(0, 1), env=machine)
+    cloudhsm = lab_bucket.lab_client(run(program, "lab", "env", env=UNRESOLVED), "cloudhsmv2")
+    cloudhsm.delete_hsm(ClusterId=cluster, HsmId=hsm)
+    run(program, "hsm", "wait", "--timeout", "1m", env=UNRESOLVED)
+    run(program, "client", "configure", "--all", env=UNRESOLVED)
+
+
+def fail_host_tests(program: list[str]) -> None:
+    """Let one machine find that a host does not connect, and another that its library does not start."""
+    fault = run(program, "lab", "fault", "inject", "mtls-demanded", "-o", "name", env=UNRESOLVED).strip()
+    run(program, "client", "check", "app1", codes=(1,), env=unresolved_on("connection"))
+    run(program, "lab", "fault", "clear", fault, env=UNRESOLVED)
+    library_file = HOME / "unresolved" / "lab" / "client" / "opt" / "cloudhsm" / "etc" / "cloudhsm-pkcs11.cfg"
+    configuration = library_file.read_text()
+    library_file.write_text(configuration.replace('"port": 2223', '"port": 2224'))
+    run(program, "client", "check", "app1", codes=(1,), env=unresolved_on("library"))
+    library_file.write_text(configuration)
+
+
+def renew_a_certificate(program: list[str]) -> None:
+    """Replace a stored certificate that will have expired when later versions go back to it."""
+    machine = unresolved_on("renewal")
+    first = str(HOME / "unresolved" / "renewal" / "first.pem")
+    renewed = str(HOME / "unresolved" / "renewal" / "renewed.pem")
+    run(program, "key", "generate", "EC", "--label", "releases", "--for", "sign", env=machine)
+    run(program, "key", "selfsign", "releases", "--subject", "CN=First", "--days", "1", "--out", first, env=machine)
+    run(program, "key", "selfsign", "releases", "--subject", "CN=Renewed", "--out", renewed, env=machine)
+    run(program, "key", "cert", "import", first, "--key", "releases", env=machine)
+    run(program, "key", "cert", "import", renewed, "--key", "releases", "--replace", env=machine)
+    Path(first).unlink()
+    Path(renewed).unlink()
+
+
+def fail_restore_tests(program: list[str]) -> None:
+    """Leave a failed restore test that a later one has rechecked, and a failed one of a newer backup."""
+    machine = unresolved_on("drills")
+    cluster = run(program, "cluster", "list", "-o", "name", env=machine).strip()
+    signer = HOME / "unresolved" / "signer.pem"
+    subprocess.run(["openssl", "genrsa", "-out", signer, "2048"], check=True)
+    run(program, "recovery", "manifest", "--sign", str(signer), env=machine)
+    inject = ("lab", "fault", "inject")
+    drill = ("backup", "drill", "--confirm", cluster[-6:])
+    run(program, *inject, "backup-taken", env=machine)
+    fault = run(program, *inject, "backup-key-missing", "--key", "tls-web-001", "-o", "name", env=machine).strip()
+    run(program, *drill, codes=(1,), env=machine)
+    run(program, "lab", "fault", "clear", fault, env=machine)
+    run(program, *drill, env=machine)
+    run(program, *inject, "backup-taken", env=machine)
+    run(program, *inject, "backup-key-missing", "--key", "tls-web-001", env=machine)
+    run(program, *drill, codes=(1,), env=machine)
 
 
 def begin_repair(program: list[str]) -> None:

@@ -91,8 +91,9 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
         observation.details for observation in observations if observation.details.keys() == rewritten.keys()
     ]
     for name, details in as_stored.items():
-        for certificate in rewritten[name]["certificates"]:
-            del certificate["has_key"]  # the one member that was added later
+        if stored.folder.name not in [folder.name for folder in stored_since("0.9.0")]:
+            for certificate in rewritten[name]["certificates"]:
+                del certificate["has_key"]  # the one member that was added later
         assert rewritten[name] == details
 
 

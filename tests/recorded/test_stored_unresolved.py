@@ -1,0 +1,117 @@
+"""A surplus, failed tests of a host and of a backup, and a replaced certificate, as an earlier version stored them."""
+
+import json
+from collections.abc import Collection, Iterator
+from datetime import UTC, datetime
+
+import pytest
+from recorded.play import Entry, Player
+from recorded.stored_copy import RECORDED_IN, answer, continued_since, copy_of, start_lab, stored_since
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.cluster.rules.host_tests import HostTest, connection_test
+from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_failure
+from hsmctl.host.rules.client_check import LIBRARY, ClientAspect
+from hsmctl.state.io.history_file import SqliteHistory
+from hsmctl.state.recall import recall
+from hsmctl.state.rules.open_problems import OpenProblem, unclosed_problems
+from hsmctl.sync.rules.removing.surplus import open_surpluses
+
+pytestmark = pytest.mark.extended
+
+without_lab = pytest.mark.parametrize("stored", stored_since("0.9.0"), indirect=True, ids=lambda path: path.name)
+with_lab = pytest.mark.parametrize("stored", continued_since("0.9.0"), indirect=True)
+
+
+@pytest.fixture(scope="module")
+def stored(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Player]:
+    """A player in a private copy of `unresolved/`, in which each machine has a state folder."""
+    folder = tmp_path_factory.mktemp("stored") / "unresolved"
+    with copy_of(request.param / "unresolved", folder, f"{RECORDED_IN}/unresolved") as player:
+        yield player
+
+
+def drills_of(player: Player) -> tuple[PastDrill, ...]:
+    """The stored restore tests, newest first."""
+    lines = (player.folder / "drills" / "journal.jsonl").read_text().splitlines()
+    return past_drills(map(json.loads, lines))
+
+
+def problems_on(player: Player, machine: str) -> list[OpenProblem]:
+    """The open problems that a machine has stored."""
+    history = SqliteHistory(player.folder / machine / "history.sqlite")
+    cluster_id = drills_of(player)[0].cluster_id
+    return unclosed_problems(recall(history, cluster_id, datetime.now(UTC)).observations)
+
+
+def failing_status(player: Player, machine: str, codes: Collection[int] = (ExitCode.NO,)) -> str:
+    """What `status` says on a machine. It tests no host."""
+    start_lab(player)
+    _, ran = player.run(Entry(f"HSMCTL_STATE_HOME={machine} hsmctl status --no-reach"))
+    assert ran["code"] in codes, ran["out"] + ran["err"]
+    return ran["out"]
+
+
+@without_lab
+@pytest.mark.parametrize(
+    ("machine", "test"),
+    [("connection", connection_test("app1")), ("library", HostTest("app1", LIBRARY, ClientAspect.LIBRARY))],
+    ids=["connection", "library"],
+)
+def test_a_failure_of_a_host_waits_for_its_own_test(stored: Player, machine: str, test: HostTest) -> None:
+    findings = {problem.finding.problem_id: problem.finding for problem in problems_on(stored, machine)}
+    assert findings[test.problem_id].needs_sighting
+    assert findings[test.problem_id].context == "lab"
+
+
+@with_lab
+@pytest.mark.parametrize(
+    ("machine", "says"),
+    [("connection", "cloudhsm-cli cannot connect"), ("library", "the PKCS#11 library does not start")],
+    ids=["connection", "library"],
+)
+def test_a_failed_test_of_a_host_is_shown(stored: Player, machine: str, says: str) -> None:
+    """A day after the recording, the problem counts as unknown."""
+    assert says in failing_status(stored, machine, (ExitCode.NO, ExitCode.UNKNOWN))
+
+
+@without_lab
+def test_a_surplus_is_read(stored: Player) -> None:
+    (surplus,) = open_surpluses(problems_on(stored, "surplus")).values()
+    assert "1 more key" in surplus.finding.says
+
+
+@with_lab
+def test_a_surplus_that_has_left_with_its_hsm_is_shown_as_a_possible_loss(stored: Player) -> None:
+    (hsm_id,) = open_surpluses(problems_on(stored, "surplus"))
+    assert f"A key may be lost: {hsm_id} counted more keys" in failing_status(stored, "surplus")
+
+
+@without_lab
+def test_the_faults_of_a_restore_test_are_read(stored: Player) -> None:
+    faults = drills_of(stored)[0].faults
+    assert faults.entries
+    assert faults.owners == ("ops_cu",)
+
+
+@without_lab
+def test_a_rechecked_restore_test_is_resolved(stored: Player) -> None:
+    _, passed, failed = drills_of(stored)
+    assert passed.rechecked == {failed.drill_id}
+    assert unresolved_failure(failed.cluster_id, [passed, failed]) is None
+
+
+@with_lab
+def test_a_failed_restore_test_is_shown(stored: Player) -> None:
+    failed = drills_of(stored)[0]
+    assert f"the restore test of {failed.backup_id} failed" in failing_status(stored, "drills")
+
+
+@with_lab
+def test_a_replaced_certificate_can_be_stored_again_even_after_it_has_expired(stored: Player) -> None:
+    start_lab(stored)
+    machine = "HSMCTL_STATE_HOME=renewal "
+    (saved,) = (stored.folder / "renewal" / "replaced-certificates").iterdir()
+    answer(stored, f"key cert import {saved} --key releases --replace", variables=machine)
+    answer(stored, "key cert export releases --out exported.pem", variables=machine)
+    assert (stored.folder / "exported.pem").read_text() == saved.read_text()
