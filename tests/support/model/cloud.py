@@ -21,6 +21,7 @@ from hsmctl.base.errors import Conflict, Unreachable
 REPLACEMENT_TAKES = 5 * MINUTE
 INTERNAL_FAILURE = "CloudHsmInternalFailureException"
 SERVICE_ERROR = "CloudHsmServiceException"
+INVALID_REQUEST = "CloudHsmInvalidRequestException"
 _ANSWER_SECONDS = 60
 """How long hsmctl waits for the answer to a change."""
 
@@ -91,6 +92,8 @@ class Cloud(FakePlane):
         """The codes with which the next orders of HSMs fail."""
         self.zone_errors = {}
         """By zone, the code with which all orders fail."""
+        self.taken_addresses = set()
+        """The addresses that other interfaces of the VPC have."""
         self.configured = {}
         """By client host, addresses that only hsmctl changes. If empty, somebody keeps the hosts up to date."""
         self.successors = {}
@@ -140,6 +143,9 @@ class Cloud(FakePlane):
         if code := self.order_errors.pop(0) if self.order_errors else self.zone_errors.get(zone):
             self.call()
             _fail_order(code)
+        if address in self.taken_addresses:
+            self.call()
+            _fail_order(INVALID_REQUEST)
         self._send(accept)
         return new_hsm
 

@@ -61,6 +61,7 @@ class Machine(World):
             await self._ui.refresh_status(afresh=True)
 
         self._follow_cloud()
+        self._follow_obstacles()
         asyncio.run(refresh())
         return SessionGroup([self._ui]).problems
 
@@ -71,8 +72,12 @@ class Machine(World):
 
         asyncio.run(check())
 
+    def open_hsm_ids(self, host, cluster):
+        return frozenset(self.plane.true[cluster.cluster_id].reached)
+
     def stand_in(self, connection):
         self._follow_cloud()
+        self._follow_obstacles()
         super().stand_in(connection)
         del connection.history, connection.initializations, connection.holds
         connection.bucket = self.bucket
@@ -87,6 +92,8 @@ class Machine(World):
         self.clients.hosts = self.plane.configured or {
             host: self.consoles.addresses(host) for host in self.consoles.names()
         }
+
+    def _follow_obstacles(self):
         self.estate.stores_error = None
         if "kms denied" in self.plane.obstacles:
             self.estate.stores_error = Denied("kms:DescribeCustomKeyStores", "not authorized")

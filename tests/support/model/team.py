@@ -57,14 +57,21 @@ class TrueHost:
     cluster: TrueCluster
     addresses: tuple[str, ...]
     faults: set[str] = field(default_factory=set)
-    """Any of `wrong CA`, `library`, `no library`, `no route`, `one route`, `silent`, `broken cli`, `unknown cli`, and
-    those in `_library_of`."""
+    """Any of `wrong CA`, `library`, `no library`, `no route`, `one route`, `silent`, `broken cli`, `unknown cli`,
+    `refused by TLS`, `no discovery`, and those in `_library_of`."""
     library_addresses: tuple[str, ...] | None = None
     """None if the library has those of cloudhsm-cli."""
 
     @property
     def ca(self):
         return _authority("another" if "wrong CA" in self.faults else "customer").pem
+
+    @property
+    def open_ids(self):
+        """The HSMs to which it gets a TCP connection."""
+        if "no route" in self.faults:
+            return []
+        return self.cluster.reached[: -1 if "one route" in self.faults else None]
 
 
 class Team:
@@ -107,9 +114,11 @@ class Team:
         """A client learns of all HSMs from the first that answers."""
         cluster = host.cluster
         knows_one = {*host.addresses} & {*self.addresses(cluster, cluster.reached)}
-        if not knows_one or host.faults & {"wrong CA", "no route"}:
+        if not knows_one or host.faults & {"wrong CA", "refused by TLS"}:
             return []
-        return cluster.reached[: -1 if "one route" in host.faults else None]
+        if "no discovery" in host.faults:
+            return [hsm_id for hsm_id in host.open_ids if {*self.addresses(cluster, [hsm_id])} <= {*host.addresses}]
+        return host.open_ids
 
 
 class Member(Machine):
@@ -164,6 +173,9 @@ class Member(Machine):
     def hsmctl(self, context=None, **options):
         return super().hsmctl(context, **{"ask": lambda _: Secret(self.typed), **options})
 
+    def open_hsm_ids(self, host, cluster):
+        return frozenset(self.hosts[host].open_ids)
+
     def stand_in(self, connection):
         super().stand_in(connection)
         if "IAM role" in self.lacks:
@@ -213,8 +225,7 @@ class _Prober:
         return SimpleNamespace(true=self._member.reach(name), close=lambda: None)
 
     def probe(self, host, target, deadline):
-        reached = host.true.cluster.reached[: -1 if "one route" in host.true.faults else None]
-        is_open = target.hsm_id in reached and "no route" not in host.true.faults
+        is_open = target.hsm_id in host.true.open_ids
         return ProbeResult(target=target, answer=ProbeAnswer.OPEN_TLS_SERVER if is_open else ProbeAnswer.TIMED_OUT)
 
 

@@ -1,0 +1,133 @@
+"""The cells of the table of outcomes: which there are, how one is played, and its line."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from support.model.timeline import HOUR, MINUTE
+from support.outcomes.faults import CHECK, FAULTS, STATUS
+from support.outcomes.following import Follower, overrides_in
+from support.outcomes.jobs import JOBS, PARK_LINE, STATUS_LINE, scheduled_check
+from support.outcomes.judge import CellJudge
+from support.outcomes.shapes import SHAPES, site_of
+
+DURING = "during"
+CURED = "cured"
+"""The cure came half an hour ago, and only another machine has checked since."""
+LATER = "later"
+"""A day after that, AWS has replaced an HSM."""
+MOMENTS = (DURING, CURED, LATER)
+SEPARATOR = " | "
+
+
+class Cell(NamedTuple):
+    fault: str
+    moment: str
+    command: str
+    shape: str
+
+    def __str__(self):
+        return SEPARATOR.join(self)
+
+
+REPORTED_CELLS = (
+    Cell("AZ is out", DURING, "repair", "2 AZs"),
+    Cell("missing counted key", LATER, STATUS, "2 AZs"),
+    Cell("moved password", LATER, STATUS, "shared state"),
+    Cell("no client certificate", DURING, "park", "1 HSM"),
+    Cell("no client certificate", DURING, "replace", "key store"),
+    Cell("one service error", DURING, "unpark", "1 HSM"),
+    Cell("one service error", DURING, "unpark", "2 AZs"),
+)
+"""Those in which a fault of hsmctl has needed just that shape."""
+
+
+def all_cells():
+    """Every fault meets every command at every moment. The shapes that can have the fault take turns."""
+    cells = []
+    for fault_number, (name, fault) in enumerate(FAULTS.items()):
+        shapes = [shape.name for shape in SHAPES.values() if fault.fits(shape)]
+        for moment_number, moment in enumerate(MOMENTS):
+            for job_number, command in enumerate(JOBS):
+                turn = fault_number + 3 * moment_number + job_number
+                cells.append(Cell(name, moment, command, shapes[turn % len(shapes)]))
+    return [*cells, *(cell for cell in REPORTED_CELLS if cell not in cells)]
+
+
+class Outcome(NamedTuple):
+    text: str
+    """It has no sentence, so that better wording changes no cell."""
+    broken: dict
+    """The evidence for each rule that the cell breaks."""
+
+
+def play(cell):
+    fault = FAULTS[cell.fault]
+    job = JOBS[cell.command]
+    with site_of(SHAPES[cell.shape], has_spare=job.has_spare, may_be_parked=job.parks) as site:
+        judge = CellJudge(site, fault, job)
+        _reach_moment(site, fault, job, judge, cell.moment)
+        faulty_count = _faulty_count(site, fault) if judge.fault_lasts else 0
+        earlier_count = site.bought_count
+        follower = Follower(site, job, judge)
+        ran = follower.run_job()
+        first = _result(ran, site.bought_count - earlier_count)
+        judge.fault_lasts &= not fault.is_passing
+        if cell.command in (STATUS, CHECK):
+            judge.judge_monitor(ran, fault.is_seen_by_status if cell.command == STATUS else fault.is_seen_by_check)
+        last_status = follower.follow()
+        ending = judge.ending_of(last_status, follower.last_check)
+        bought_count = site.bought_count - earlier_count
+        judge.judge_purchases(bought_count, faulty_count)
+        parts = [ending, *["dismissed"] * follower.has_dismissed, *["key lost"] * bool(judge.lost_names)]
+        if not job.is_done(site):
+            parts.append(" ".join(("not done", *overrides_in(follower.last_try))))
+        parts.append(f"bought {bought_count}")
+        return Outcome(SEPARATOR.join((first, ", ".join(parts))), judge.broken)
+
+
+def _result(ran, bought_count):
+    return " ".join((f"exit {ran.code}", *overrides_in(ran))) + f", bought {bought_count}"
+
+
+def _faulty_count(site, fault):
+    failed_count = len(site.cloud.failed_ids(site.cluster.cluster_id))
+    return max(failed_count, len(site.cluster.hsms) - 1 if fault.spares_one else fault.faulty_count)
+
+
+def _reach_moment(site, fault, job, judge, moment):
+    _look(site)
+    is_met_by_command = fault.is_passing and moment == DURING
+    cure = None if is_met_by_command else fault.begin(site)
+    judge.note_truth()
+    site.wait(35 * MINUTE)
+    _look(site)
+    if moment != DURING:
+        cure()
+        judge.note_truth()
+        site.wait(30 * MINUTE)
+        site.run(scheduled_check(site), site.new_runner())
+    if moment == LATER:
+        site.wait(25 * HOUR)
+        _replace_last_hsm(site)
+    if job.begins_parked:
+        site.run(f"{PARK_LINE} --allow-unequal night --confirm {site.cluster.cluster_id[-6:]}")
+        site.wait(8 * HOUR)
+    if is_met_by_command:
+        fault.begin(site)
+    judge.fault_lasts = moment == DURING
+
+
+def _look(site):
+    """A team with shared state schedules its check on new runners; any other runs it on the operator's machine."""
+    site.run(scheduled_check(site), site.new_runner() if site.shape.shares_state else None)
+    site.run("client check --cluster orders")
+    site.run(STATUS_LINE)
+
+
+def _replace_last_hsm(site):
+    """It was not the faulty one, unless it is the only one. Its successor then takes its part."""
+    *_, hsm_id = site.cluster.hsms
+    site.cloud.begin_replacement(site.cluster.cluster_id, hsm_id)
+    site.wait(45 * MINUTE)
+    site.faulty = site.cloud.successors.get(site.faulty, site.faulty)

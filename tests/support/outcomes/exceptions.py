@@ -1,0 +1,66 @@
+"""The cells of the table of outcomes that may break a rule, each kind with its reason."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from support.outcomes.judge import Rule
+
+
+class Declared(NamedTuple):
+    rule: Rule
+    cells: str
+    """A pattern for `fault/moment/command/shape`."""
+    evidence: str
+    """A pattern for what the judge has seen."""
+    reason: str
+
+    def names(self, cell):
+        return bool(re.fullmatch(self.cells, "/".join(cell)))
+
+    def covers(self, cell, rule, evidence):
+        return rule is self.rule and self.names(cell) and bool(re.search(self.evidence, evidence))
+
+
+DECLARED = (
+    Declared(
+        Rule.WOLF,
+        "(missing key|last copy|new key on one HSM|last copy dies|missing user)/.*",
+        "^status .*it was only on",
+        "a check has listed it on too few HSMs, and these have left. Only a listing decides, and status prints that",
+    ),
+    Declared(
+        Rule.WOLF,
+        "one route/during/.*",
+        "--allow-last-copy",
+        "the host reaches other HSMs, and gets no TCP connection to this one. A plan cannot tell that from its death",
+    ),
+    Declared(
+        Rule.ENDS,
+        "mute HSM/during/.*/1 HSM",
+        "no printed step",
+        "without another HSM, nothing tells its silence from that of CloudWatch. AWS replaces it",
+    ),
+    Declared(
+        Rule.ENDS,
+        "(missing key|last copy|new key on one HSM|differing key)/during/park/.*",
+        "no printed step",
+        "keys that differed when an override parked the cluster cannot be checked before it is back",
+    ),
+    Declared(
+        Rule.REASSURES,
+        "degraded HSM/during/check/.*",
+        "passes",
+        "the HSM answers and has every key, which is all that the check is about. It warns, and status fails",
+    ),
+)
+
+
+def undeclared(cell, broken):
+    """Return those of the broken rules, with their evidence, that no exception covers."""
+    return {
+        rule: evidence
+        for rule, evidence in broken.items()
+        if not any(declared.covers(cell, rule, evidence) for declared in DECLARED)
+    }

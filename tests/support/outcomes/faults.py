@@ -1,0 +1,277 @@
+"""The faults of the table of outcomes. Each function begins one on a `Site`, and returns its cure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from support.host.memory_clients import ADMIN_PASSWORD
+from support.model.cloud import INTERNAL_FAILURE, SERVICE_ERROR, Mishaps, Reading
+from support.model.timeline import MINUTE
+from support.model.true_cluster import OWNERS, UNLISTED_OWNER, USERS
+
+from hsmctl.aws.cluster import HsmState
+from hsmctl.base.secret import Source, SourceKind
+
+STATUS = "status"
+CHECK = "check"
+
+
+def _any_shape(shape):
+    return True
+
+
+def _no_shape(shape):
+    return False
+
+
+def _has_two_hsms(shape):
+    return len(shape.zones) > 1
+
+
+def _has_login(shape):
+    return shape.has_login
+
+
+def _has_one_host(shape):
+    return len(shape.hosts) == 1
+
+
+@dataclass(frozen=True)
+class Fault:
+    begin: Callable
+    fits: Callable = _any_shape
+    """Whether a cluster of that shape can have it."""
+    says: str = ""
+    """A pattern for the line that tells a person, or AWS, what to cure; empty if hsmctl's steps must do."""
+    is_seen_by_status: Callable = _any_shape
+    """After this machine's checks of the keys and the clients."""
+    is_seen_by_check: Callable = _any_shape
+    faulty_count: int = 0
+    """How many HSMs it makes faulty, if it is not all but one."""
+    spares_one: bool = False
+    is_passing: bool = False
+    """Whether it meets only the next request of its kind."""
+
+
+def _no_fault(site):
+    return lambda: None
+
+
+def _others(site):
+    return [hsm_id for hsm_id in site.cluster.hsms if hsm_id != site.faulty]
+
+
+def _counted_key(site):
+    """The key of an owner whose password nobody has; beside a key store, that is KMS."""
+    if not site.shape.has_key_store:
+        site.cluster.add_unlisted_owner()
+        site.settings["count_only_users"] = (UNLISTED_OWNER,)
+    return list(site.cluster.owners)[-1]
+
+
+def _lost_on_it(choose_name):
+    def begin(site):
+        name = choose_name(site)
+        site.cluster.lose(name, [site.faulty])
+        return lambda: site.cluster.repair(name)
+
+    return begin
+
+
+def _lost_on_others(choose_name):
+    def begin(site):
+        name = choose_name(site)
+        site.cluster.lose(name, _others(site))
+        return lambda: site.cluster.repair(name)
+
+    return begin
+
+
+def _altered(name, **changes):
+    def begin(site):
+        site.cluster.alter(name, site.faulty, **changes)
+        return lambda: site.cluster.repair(name)
+
+    return begin
+
+
+def _new_key_stays_on_it(site):
+    label = site.cluster.create_key(site.faulty, OWNERS[0])
+    return lambda: site.cluster.repair(label)
+
+
+def _member_of(get_set, member):
+    def begin(site):
+        get_set(site).add(member)
+        return lambda: get_set(site).discard(member)
+
+    return begin
+
+
+def _hsm_fails(site, hsm_id, *, is_dead=False, is_mute=False, is_degraded=False, is_cut_off=False):
+    cluster = site.cluster
+    hsm = cluster.hsms[hsm_id]
+    hsm.is_mute = is_mute
+    hsm.is_cut_off = is_cut_off
+    cluster.set_dead(hsm_id, is_dead=is_dead)
+    if is_degraded:
+        site.cloud.set_state(cluster.cluster_id, hsm_id, HsmState.DEGRADED)
+
+    def cure():
+        hsm.is_cut_off = False
+        cluster.set_dead(hsm_id, is_dead=False)
+        site.cloud.set_state(cluster.cluster_id, hsm_id, HsmState.ACTIVE)
+
+    return cure
+
+
+def _failure(**how):
+    return lambda site: _hsm_fails(site, site.faulty, **how)
+
+
+def _all_cures(*cures):
+    return lambda: [cure() for cure in cures]
+
+
+def _last_copy_dies(site):
+    copy_key = _lost_on_others(lambda _: "kek-2")(site)
+    site.wait(12 * MINUTE)
+    return _all_cures(_hsm_fails(site, site.faulty, is_dead=True), copy_key)
+
+
+def _zone_refuses(site):
+    site.cloud.zone_errors[site.shape.zones[0]] = SERVICE_ERROR
+    return site.cloud.zone_errors.clear
+
+
+def _zone_is_out(site):
+    hsms = site.cloud.held[site.cluster.cluster_id].hsms
+    cures = [_hsm_fails(site, hsm.hsm_id, is_dead=True) for hsm in hsms if hsm.zone == site.shape.zones[0]]
+    return _all_cures(*cures, _zone_refuses(site))
+
+
+def _zone_is_full(site):
+    return _member_of(lambda site: site.cloud.full_zones, site.shape.zones[0])(site)
+
+
+def _address_is_taken(site):
+    (address,) = site.team.addresses(site.cluster, [site.faulty])
+    return _member_of(lambda site: site.cloud.taken_addresses, address)(site)
+
+
+def _order_fails(code):
+    def begin(site):
+        site.cloud.order_errors = [code]
+        return site.cloud.order_errors.clear
+
+    return begin
+
+
+def _mishap(**mishaps):
+    def begin(site):
+        site.cloud.mishaps = Mishaps(**mishaps)
+        return lambda: setattr(site.cloud, "mishaps", Mishaps())
+
+    return begin
+
+
+def _addresses(attribute, change):
+    def begin(site):
+        setattr(site.host, attribute, change(site.host.addresses))
+        return lambda: setattr(site.host, attribute, site.team.addresses(site.cluster, site.cluster.hsms))
+
+    return begin
+
+
+def _stale_client(site):
+    """It uses only the one HSM whose address it has."""
+    forget_addresses = _addresses("addresses", lambda addresses: addresses[:1])
+    stop_discovery = _member_of(lambda site: site.host.faults, "no discovery")
+    return _all_cures(forget_addresses(site), stop_discovery(site))
+
+
+def _old_password(site):
+    site.team.store_password(is_old=True)
+    return lambda: site.team.store_password(is_old=False)
+
+
+def _moved_password(site):
+    """The cure leaves the old secret as it is, and points the settings to another."""
+    site.team.store_password(is_old=True)
+    site.team.secrets.secrets["hsm/moved"] = {"AWSCURRENT": ADMIN_PASSWORD}
+    return lambda: site.settings.update(password=Source(SourceKind.SECRETS_MANAGER, ("hsm/moved",)))
+
+
+def _bucket_is_down(site):
+    site.team.bucket.down = True
+    return lambda: setattr(site.team.bucket, "down", False)
+
+
+def _of_items(begin, says="", **more):
+    return Fault(begin, fits=_has_two_hsms, says=says, **{"faulty_count": 1, **more})
+
+
+def _of_host(fault, says, **more):
+    begin = _member_of(lambda site: site.host.faults, fault)
+    return Fault(begin, says=says, **{"is_seen_by_check": _has_one_host, **more})
+
+
+def _unseen(begin, **more):
+    """A fault that shows only when something is ordered or read."""
+    return Fault(begin, is_seen_by_status=_no_shape, is_seen_by_check=_no_shape, **more)
+
+
+_LISTED = {"is_seen_by_status": _has_login, "is_seen_by_check": _has_login}
+_NO_ADDRESS = ("10.9.9.9",)
+_TOO_FEW = r"\d AZs?\b|\d (ACTIVE |working )?HSMs?\b|no HSMs?\b"
+FAULTS = {
+    "none": _unseen(_no_fault),
+    "missing key": _of_items(_lost_on_it(lambda _: "kek-1"), "config set"),
+    "last copy": _of_items(_lost_on_others(lambda _: "kek-2"), "config set", spares_one=True),
+    "differing key": _of_items(_altered("kek-1", is_genuine=False), **_LISTED),
+    "missing counted key": _of_items(_lost_on_it(_counted_key), "config set"),
+    "last counted copy": _of_items(_lost_on_others(_counted_key), "config set", spares_one=True),
+    "new key on one HSM": _of_items(_new_key_stays_on_it, "config set", spares_one=True),
+    "missing user": _of_items(_lost_on_it(lambda _: USERS[-1]), USERS[-1]),
+    "locked user": _of_items(_altered(USERS[-2], failures=5), USERS[-2]),
+    "missing anchor": _of_items(_member_of(lambda site: site.cluster.policy_faults, "anchor"), "0x01"),
+    "disputed quorum": _of_items(_member_of(lambda site: site.cluster.policy_faults, "quorum"), "approvals"),
+    "dead HSM": Fault(_failure(is_dead=True), faulty_count=1),
+    "mute HSM": Fault(_failure(is_dead=True, is_mute=True), faulty_count=1),
+    "degraded HSM": Fault(_failure(is_degraded=True), faulty_count=1),
+    "silent HSM": Fault(_failure(is_degraded=True, is_cut_off=True), faulty_count=1),
+    "last copy dies": _of_items(_last_copy_dies, spares_one=True),
+    "AZ is out": Fault(_zone_is_out, says=_TOO_FEW + "|unhealthy", faulty_count=1),
+    "silent host": _of_host("silent", "orders-host", is_seen_by_status=_has_one_host),
+    "wrong CA": _of_host("wrong CA", "not the cluster's"),
+    "no route": _of_host("no route", "orders-host"),
+    "one route": _of_host("one route", "orders-host", is_seen_by_check=_any_shape),
+    "no client certificate": _of_host("refused by TLS", "orders-host"),
+    "broken cli": _of_host("broken cli", "orders-host|cloudhsm-cli"),
+    "broken library": _of_host("library", "library does not start", is_seen_by_check=_no_shape),
+    "stranded library": Fault(_addresses("library_addresses", lambda _: _NO_ADDRESS), is_seen_by_check=_no_shape),
+    "stale addresses": Fault(
+        _addresses("addresses", lambda addresses: (*addresses[:1], *_NO_ADDRESS)), is_seen_by_check=_no_shape
+    ),
+    "stale client": Fault(_stale_client, fits=_has_two_hsms, says="orders-host"),
+    "old password": Fault(_old_password, says="was refused", **_LISTED),
+    "moved password": Fault(_moved_password, fits=_has_login, says="was refused"),
+    "metrics denied": Fault(_member_of(lambda site: site.cloud.obstacles, "metrics denied"), says="GetMetricData"),
+    "logs denied": _unseen(_member_of(lambda site: site.cloud.obstacles, "logs denied")),
+    "KMS denied": Fault(
+        _member_of(lambda site: site.cloud.obstacles, "kms denied"), says="kms:Describe", is_seen_by_check=_no_shape
+    ),
+    "bucket is down": Fault(
+        _bucket_is_down, fits=lambda shape: shape.shares_state, says="(?i)s3", is_seen_by_check=_no_shape
+    ),
+    "AZ refuses": _unseen(_zone_refuses, says=_TOO_FEW),
+    "AZ is full": _unseen(_zone_is_full, says=_TOO_FEW, faulty_count=1),
+    "full quota": _unseen(_member_of(lambda site: site.cloud.readings, Reading.FULL_QUOTA), says=_TOO_FEW),
+    "address is taken": _unseen(_address_is_taken),
+    "one service error": _unseen(_order_fails(SERVICE_ERROR), is_passing=True),
+    "one internal failure": _unseen(_order_fails(INTERNAL_FAILURE), is_passing=True),
+    "one throttled order": _unseen(_order_fails("ThrottlingException"), is_passing=True),
+    "one lost request": _unseen(_mishap(lost=True), is_passing=True),
+    "one silent read": _unseen(_mishap(silent=1), is_passing=True),
+}

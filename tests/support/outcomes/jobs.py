@@ -1,0 +1,77 @@
+"""The commands of the table of outcomes: each routine job that buys or deletes HSMs, and the two monitors."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from support.outcomes.faults import CHECK, STATUS
+
+from hsmctl.aws.cluster import HsmState
+
+STATUS_LINE = "status orders"
+PARK_LINE = "cluster scale orders --to 0 --allow-outage night"
+
+
+def scheduled_check(site):
+    return "sync check orders" + " --require-keys" * site.shape.has_login
+
+
+@dataclass(frozen=True)
+class Job:
+    line: Callable
+    """Takes the `Site`, like the next two."""
+    is_done: Callable = lambda site: True
+    asks_for: Callable = lambda site: 0
+    """How many HSMs it is meant to buy."""
+    has_spare: bool = False
+    parks: bool = False
+    begins_parked: bool = False
+
+
+def _size(site):
+    return len(site.shape.zones)
+
+
+def _present_ids(site):
+    states = site.cloud.states(site.cluster.cluster_id)
+    return [hsm_id for hsm_id, state in states.items() if state is not HsmState.DELETE_IN_PROGRESS]
+
+
+def _is_target_gone(site):
+    return site.faulty not in _present_ids(site)
+
+
+def _small_cluster(site):
+    return " --allow-outage small" if _size(site) == 1 else ""
+
+
+def _on_target(verb, options=lambda site: ""):
+    return lambda site: f"hsm {verb} {site.faulty} --update-clients{options(site)}"
+
+
+JOBS = {
+    "grow": Job(
+        lambda site: f"cluster scale orders --to {_size(site) + 1} --update-clients",
+        is_done=lambda site: len(_present_ids(site)) > _size(site),
+        asks_for=lambda site: 1,
+    ),
+    "shrink": Job(
+        lambda site: f"cluster scale orders --to {_size(site)} --update-clients{_small_cluster(site)}",
+        is_done=lambda site: len(_present_ids(site)) <= _size(site),
+        has_spare=True,
+    ),
+    "remove": Job(_on_target("remove", _small_cluster), is_done=_is_target_gone, has_spare=True),
+    "replace": Job(_on_target("replace", _small_cluster), is_done=_is_target_gone, asks_for=lambda site: 1),
+    "repair": Job(_on_target("replace", lambda site: " --repair"), is_done=_is_target_gone),
+    "park": Job(lambda site: PARK_LINE, is_done=lambda site: not _present_ids(site), parks=True),
+    "unpark": Job(
+        lambda site: f"cluster scale orders --to {_size(site)}",
+        is_done=lambda site: len(_present_ids(site)) >= _size(site),
+        asks_for=_size,
+        parks=True,
+        begins_parked=True,
+    ),
+    STATUS: Job(lambda site: STATUS_LINE),
+    CHECK: Job(scheduled_check),
+}

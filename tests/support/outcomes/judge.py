@@ -1,0 +1,116 @@
+"""Judges the commands of one cell by the model's true state, with the three rules of the table of outcomes."""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+
+from support.model.timeline import MINUTE
+
+_LOSS = re.compile(r"(may be lost|is lost|--allow-last-copy).{0,30}")
+_KEY_STORE_LOSS = "delete the key store"
+_SHOWN_WITHIN = 15 * MINUTE
+"""By then CloudWatch shows that a cluster is whole again."""
+
+
+class Rule(StrEnum):
+    ENDS = "does not end"
+    WOLF = "cries wolf"
+    REASSURES = "reassures"
+
+
+class Ending(StrEnum):
+    GREEN = "green"
+    CURE = "cure"
+    """`status` names what only a person or AWS can cure."""
+    SUPPORT = "Support"
+    STUCK = "stuck"
+
+
+class CellJudge:
+    """`broken` has the rules that were broken, each with its first evidence."""
+
+    def __init__(self, site, fault, job):
+        self.broken = {}
+        self.fault_lasts = False
+        self._site = site
+        self._fault = fault
+        self._job = job
+        self._whole_since = None
+        self._lost_before = set()
+
+    def note_truth(self):
+        """Call this whenever the cluster may have changed."""
+        if not self._is_whole():
+            self._whole_since = None
+        elif self._whole_since is None:
+            self._whole_since = self._site.cloud.timeline.now
+
+    @property
+    def lost_names(self):
+        """The keys and users that no HSM has, and that a parked cluster would not get back."""
+        cluster = self._site.cluster
+        hsms = list(cluster.hsms.values()) or list(cluster.former_hsms.values())[-1:]
+        return {name for name in cluster.items if not any(name in hsm.shelf(name) for hsm in hsms)}
+
+    def watch(self, line, run, *, is_change):
+        """Return the result of `run`, which runs that line."""
+        self.note_truth()
+        site = self._site
+        was_shown = self._whole_since is not None and site.cloud.timeline.now - self._whole_since >= _SHOWN_WITHIN
+        served_names = self._served_hosts()
+        lost_names = self.lost_names
+        ran = run()
+        self.note_truth()
+        printed = ran.out + ran.err
+        is_readable = "metrics denied" not in site.cloud.obstacles
+        if was_shown and is_readable and self._whole_since is not None and (loss := self._loss_in(printed)):
+            self.broken.setdefault(Rule.WOLF, f"{line}: {loss}")
+        if is_change and ran.code == 0:
+            if cut_off := served_names - self._served_hosts():
+                self.broken.setdefault(Rule.REASSURES, f"{line} cuts off {sorted(cut_off)}")
+            if self.lost_names - lost_names:
+                self.broken.setdefault(Rule.REASSURES, f"{line} loses {sorted(self.lost_names - lost_names)}")
+        return ran
+
+    def judge_monitor(self, ran, is_seen):
+        if self.fault_lasts and is_seen(self._site.shape) and ran.code == 0:
+            self.broken.setdefault(Rule.REASSURES, "a check that can see the fault passes")
+
+    def ending_of(self, status, last_check):
+        """Return how following has ended, if `status` has no step left that could help."""
+        if status.code == 0:
+            return Ending.GREEN
+        printed = status.out + status.err + last_check
+        if self.fault_lasts and self._fault.says and re.search(self._fault.says, printed):
+            return Ending.CURE
+        if self.lost_names and _LOSS.search(printed):
+            return Ending.CURE
+        if "AWS Support" in printed and (self.fault_lasts or self.lost_names):
+            return Ending.SUPPORT
+        self.broken.setdefault(Rule.ENDS, "no printed step is left")
+        return Ending.STUCK
+
+    def judge_purchases(self, bought_count, faulty_count):
+        if bought_count > self._job.asks_for(self._site) + faulty_count:
+            self.broken.setdefault(Rule.ENDS, f"{bought_count} HSMs were bought")
+
+    def _loss_in(self, printed):
+        if _KEY_STORE_LOSS in printed and not self._job.parks:
+            return _KEY_STORE_LOSS
+        loss = _LOSS.search(printed)
+        return loss and loss.group()
+
+    def _is_whole(self):
+        """Whether every HSM works, and has every key and user that ever existed."""
+        cluster = self._site.cluster
+        if self._site.cloud.failed_ids(cluster.cluster_id) or self.lost_names:
+            return False
+        return not any(map(cluster.differs, cluster.items))
+
+    def _served_hosts(self):
+        """The hosts that know the address of a working HSM. While the cluster is parked, all are expected to."""
+        site = self._site
+        addresses = {*site.team.addresses(site.cluster, site.cluster.reached)}
+        hosts = site.team.hosts.items()
+        return {name for name, host in hosts if not site.cluster.hsms or addresses.intersection(host.addresses)}
