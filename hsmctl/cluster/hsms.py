@@ -18,7 +18,7 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, HsmState, check_may_create_hsm
-from hsmctl.aws.errors import CloudHsmRefusal, http_status
+from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
@@ -348,6 +348,8 @@ class Hsms(Service):
         life = life or (self.life(cluster) if leaving else HsmLife())
         if not life.has_source:
             warnings.append(_NO_SIGN_OF_LIFE)
+        if life.expectation:
+            warnings.append(f"{life.expectation}; the deletion waits until CloudWatch shows that the HSMs work")
         if any(step.action == ClusterAction.WAIT_BACKUP for step in steps) and not life.unnamed_count:
             warnings += self._parking_warnings(total)
         failed_count = 0
@@ -390,7 +392,7 @@ class Hsms(Service):
             "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
             "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
         }
-        if has_last_order_failed(results["cluster_id"], self.connection.operations.current(), self.clock.now()):
+        if has_last_order_failed(results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()):
             before[_FOLLOWS_FAILURE] = "yes"
         if self._is_held_for_keys(results["cluster_id"]):
             before[HELD_FOR_KEYS] = "yes"
@@ -407,12 +409,16 @@ class Hsms(Service):
             return False
 
     def _create(self, step: Step, results: StepResults) -> Wait[StepResults]:
-        """Create an HSM, unless the zone already has the wanted number.
-
-        If a request for no fixed address fails, `check_failure` says whether to try again, and where.
-        """
+        """Create an HSM, unless the zone already has the wanted number."""
         creation = HsmCreation.of(step.inputs)
         yield from self._await_earlier_orders(results["cluster_id"], creation.zone)
+        return (yield from self._order(creation, results, is_repeated=False))
+
+    def _order(self, creation: HsmCreation, results: StepResults, *, is_repeated: bool) -> Wait[StepResults]:
+        """Call CreateHsm, and once more if that has surely brought no HSM.
+
+        Only after that is the address from before parking given up, and then the zone.
+        """
         cluster = self.account.cluster(results["cluster_id"])
         if creation.needed_for:
             self.use(Successors).find_hsm(cluster, creation.needed_for)
@@ -420,14 +426,24 @@ class Hsms(Service):
         if len(hsms) >= creation.wanted:
             yield f"{creation.zone} has {len(hsms)} HSMs already"
             return {}
+        yield "calling CreateHsm"
         try:
-            hsm = yield from self._request_hsm(cluster.cluster_id, creation)
+            hsm = self.plane.create_hsm(cluster.cluster_id, creation.zone, creation.address or creation.old_address)
         except HsmctlError as error:
+            zones = self.use(HsmZones)
+            is_not_accepted = isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST
+            if not is_repeated and (is_not_accepted or is_refused_as_sent(error)):
+                self.clock.sleep(self.connection.poll_interval)
+                yield AfterPause(f"AWS refused the order ({error.why}); trying again")
+                return (yield from self._order(creation, results, is_repeated=True))
+            if creation.old_address and zones.refuses_place(error, cluster):
+                yield f"AWS refused {creation.old_address} ({error.why}); requesting any free address"
+                return (yield from self._order(replace(creation, old_address=None), results, is_repeated=True))
             if not creation.address:
-                self.use(HsmZones).check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
+                zones.check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
-                return (yield from self._create(step, results))
-            if isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST:
+                return (yield from self._order(creation, results, is_repeated=False))
+            if is_not_accepted:
                 raise NotAccepted(error.what, error.why, error.hint) from error.__cause__
             raise
         return {creation.name: hsm.hsm_id}
@@ -464,17 +480,6 @@ class Hsms(Service):
             return False
         yield from self._poll_until(read_successors, lambda hsms: not hsms, lambda _: "AWS is replacing an HSM first")
         return True
-
-    def _request_hsm(self, cluster_id: str, creation: HsmCreation) -> Wait[Hsm]:
-        """Call CreateHsm. If AWS refuses the address from before parking, ask again for any address."""
-        yield "calling CreateHsm"
-        try:
-            return self.plane.create_hsm(cluster_id, creation.zone, creation.address or creation.old_address)
-        except CloudHsmRefusal as refusal:
-            if not creation.old_address:
-                raise
-            yield f"AWS refused {creation.old_address} ({refusal.why}); requesting any free address"
-        return self.plane.create_hsm(cluster_id, creation.zone)
 
     def _find_creation(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the step's results if the zone has enough HSMs: CreateHsm worked although its answer was lost."""

@@ -1,8 +1,8 @@
 """Finds the Availability Zones in which AWS will probably not create an HSM.
 
 Some zones have no CloudHSM, yet AWS accepts a subnet there. Before a plan is made, `HsmZones.doubts` names such zones
-from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a failed
-CreateHsm, `check_failure` advises another try, or ends the operation and suggests another zone.
+from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a second
+failed CreateHsm, `check_failure` ends the operation and suggests another zone.
 """
 
 from __future__ import annotations
@@ -11,23 +11,19 @@ from collections.abc import Iterable
 from http import HTTPStatus
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
-from hsmctl.aws.errors import CloudHsmRefusal, http_status, is_refused_as_sent
+from hsmctl.aws.errors import http_status, is_refused_as_sent
 from hsmctl.base.command import Command, OptionValue
-from hsmctl.base.errors import Conflict, HsmctlError
+from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import emptiest_zones
-from hsmctl.cluster.rules.zone_doubts import REFUSED_ONCE, ZoneDoubts, zone_doubts
+from hsmctl.cluster.rules.zone_doubts import ZoneDoubts, zone_doubts
 from hsmctl.connection import Service
 
 _LISTED_ZONES = "zones with CloudHSM"
-
-
-class RefusedOnce(Conflict):
-    """AWS has refused an order for no known reason, and it is worth another try."""
 
 
 class HsmZones(Service):
@@ -48,44 +44,47 @@ class HsmZones(Service):
             cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
+    def refuses_place(self, error: HsmctlError, before: Cluster) -> bool:
+        """Return whether only an order's zone or address explains its refusal; `before` was read before the order."""
+        return is_refused_as_sent(error) and self._accepts_hsm(before, may_be_degraded=False)
+
     def check_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation, *, is_repeated: bool) -> None:
-        """Say what to try after AWS has refused an order as it was sent, or has had an internal failure.
+        """Give up a zone in which AWS has refused a repeated order, or has had a second internal failure.
 
         A missing permission, a quota, a lost answer and a state of the cluster that explains the error are left to the
-        caller. Otherwise the zone is suspected at the second failure, and at the first refusal if it has no HSM or
-        the error names it.
-
-        Raises OperationFailed for a suspected zone, because resuming would only ask for it again. Raises RefusedOnce
-        for another refusal.
+        caller. Raises OperationFailed, because resuming would only ask for that zone again.
 
         Args:
             before: The cluster as it was read before the request.
-            is_repeated: Whether the cluster's previous order has failed too.
+            is_repeated: Whether an earlier step's order in that zone has failed too.
         """
         zone = creation.zone
         is_unanswered = (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
-        if not (is_repeated if is_unanswered else is_refused_as_sent(error)):
+        if is_unanswered:
+            is_zone_at_fault = is_repeated and self._accepts_hsm(before, may_be_degraded=True)
+        else:
+            is_zone_at_fault = self.refuses_place(error, before)
+        if not is_zone_at_fault or len(before.subnets) < 2:
             return
-        cluster = self.account.cluster(before.cluster_id)
-        if not all(_accepts_hsm(each, may_be_degraded=is_unanswered) for each in (before, cluster)):
-            return
-        lacks_cloudhsm = not is_unanswered and (not existing_hsms(cluster, zone) or zone in error.why)
-        if len(cluster.subnets) > 1 and (lacks_cloudhsm or is_repeated):
-            why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
-            fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
-            options: dict[str, OptionValue] = {
-                "--zone": self._other_zone(cluster, zone),
-                "--allow-degraded": creation.reason or "",
-                "--update-clients": creation.updates_clients,
-                "--no-update-clients": creation.skips_clients,
-                ALLOW_STALE: creation.stale_reason or "",
-            }
-            fix += Command("hsm add", cluster=cluster.cluster_id, options=options)
-            if is_unanswered:
-                raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error
-            raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
-        if isinstance(error, CloudHsmRefusal) and not is_repeated:
-            raise RefusedOnce(REFUSED_ONCE, error.why, "try again; the cause may be temporary") from error
+        lacks_cloudhsm = not is_unanswered and (not existing_hsms(before, zone) or zone in error.why)
+        why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
+        fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
+        options: dict[str, OptionValue] = {
+            "--zone": self._other_zone(before, zone),
+            "--allow-degraded": creation.reason or "",
+            "--update-clients": creation.updates_clients,
+            "--no-update-clients": creation.skips_clients,
+            ALLOW_STALE: creation.stale_reason or "",
+        }
+        fix += Command("hsm add", cluster=before.cluster_id, options=options)
+        if is_unanswered:
+            raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error
+        raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
+
+    def _accepts_hsm(self, before: Cluster, *, may_be_degraded: bool) -> bool:
+        """Return whether nothing in the cluster's state explains a failure, neither before the order nor now."""
+        clusters = (before, self.account.cluster(before.cluster_id))
+        return all(_is_ready_for_order(cluster, may_be_degraded=may_be_degraded) for cluster in clusters)
 
     def _other_zone(self, cluster: Cluster, failed_zone: str) -> str:
         reasons = {zone: reason for zone, reason in self.doubts(cluster).reasons.items() if zone != failed_zone}
@@ -93,8 +92,7 @@ class HsmZones(Service):
         return zone
 
 
-def _accepts_hsm(cluster: Cluster, *, may_be_degraded: bool) -> bool:
-    """Return whether nothing in the cluster's state explains a failure."""
+def _is_ready_for_order(cluster: Cluster, *, may_be_degraded: bool) -> bool:
     if cluster.state is ClusterState.UNINITIALIZED:
         return not cluster.hsms
     is_changing = any(hsm.state in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS) for hsm in cluster.hsms)

@@ -4,8 +4,8 @@ import re
 from dataclasses import replace
 
 import pytest
-from support.model.cloud import INTERNAL_FAILURE, SERVICE_ERROR, Mishaps, Reading
-from support.model.faulty_hsm import is_dead, is_mute
+from support.model.cloud import INTERNAL_FAILURE, INVALID_REQUEST, SERVICE_ERROR, Mishaps, Reading
+from support.model.faulty_hsm import is_dead, is_degraded, is_mute
 from support.model.last_copies import PAUSE, falls_silent, gets_new_key, is_checked, lacks, playing, waits
 from support.model.printed_steps import follow_printed_steps
 from support.model.timeline import HOUR, MINUTE
@@ -18,7 +18,8 @@ pytestmark = pytest.mark.extended
 
 WORD = "4d5e6f"
 ADD = f"hsm add orders --zone {ZONES[0]}"
-ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, "CloudHsmInvalidRequestException", "ThrottlingException"]
+UNPARK = "cluster scale orders --to 3"
+ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, INVALID_REQUEST, "ThrottlingException"]
 
 
 def repair(scene):
@@ -59,10 +60,73 @@ def test_after_the_second_failure_it_tries_another_zone(code, reading):
         assert zones(scene) == [ZONES[1], ZONES[1], ZONES[2]], transcript
 
 
-@pytest.mark.parametrize("code", ERRORS)
-def test_a_failed_order_is_no_purchase(code):
-    with playing("plain", is_dead) as scene:
+@pytest.mark.parametrize("code", ERRORS[1:])
+def test_an_order_that_has_surely_brought_no_hsm_is_repeated(code):
+    with playing("plain") as scene:
         scene.cloud.order_errors = [code]
+        assert scene.run(ADD).code == ExitCode.OK
+        assert zones(scene) == [ZONES[0], *ZONES]
+
+
+def test_the_checks_are_repeated_before_the_second_order():
+    with playing("plain") as scene:
+        scene.cloud.order_errors = [SERVICE_ERROR]
+        scene.cloud.timeline.later(5, lambda: is_degraded(scene))
+        assert "degraded" in scene.run(ADD).err
+        assert not scene.cloud.purchases
+
+
+def addresses(scene):
+    return [hsm.address for hsm in scene.cloud.held[scene.cluster.cluster_id].hsms]
+
+
+def park(scene):
+    """Return the addresses that the clients know."""
+    old_addresses = addresses(scene)
+    assert scene.run(f"cluster scale orders --to 0 --allow-outage night --confirm {WORD}").code == ExitCode.OK
+    return old_addresses
+
+
+@pytest.mark.parametrize("code", ERRORS)
+def test_one_failure_gives_up_no_address(code):
+    with playing("plain") as scene:
+        old_addresses = park(scene)
+        scene.cloud.order_errors = [code]
+        follow(scene, scene.run(UNPARK))
+        assert addresses(scene) == old_addresses
+
+
+@pytest.mark.parametrize("code", ERRORS[1:3])
+def test_a_second_refusal_gives_up_the_address_but_not_the_zone(code):
+    with playing("plain") as scene:
+        first_address, *_ = park(scene)
+        scene.cloud.order_errors = [code, code]
+        assert scene.run(UNPARK).code == ExitCode.OK
+        assert first_address not in addresses(scene)
+        assert zones(scene) == list(ZONES)
+
+
+def test_a_full_quota_gives_up_no_address():
+    with playing("plain") as scene:
+        old_addresses = park(scene)
+        scene.cloud.readings = {Reading.FULL_QUOTA}
+        scene.cloud.after_record = lambda kind, _: kind == "step-failed" and scene.cloud.readings.clear()
+        assert "any free address" not in scene.run(UNPARK).err
+        scene.run(UNPARK)
+        assert addresses(scene) == old_addresses
+
+
+def test_a_failure_in_another_zone_does_not_count():
+    with playing("plain") as scene:
+        scene.cloud.zone_errors = {ZONES[1]: SERVICE_ERROR, ZONES[0]: INTERNAL_FAILURE}
+        scene.run(f"hsm add orders --zone {ZONES[1]}")
+        assert "failed again" not in scene.run(ADD).err
+
+
+@pytest.mark.parametrize("codes", [[INTERNAL_FAILURE], *([code, code] for code in ERRORS[1:])], ids=str)
+def test_a_failed_order_is_no_purchase(codes):
+    with playing("plain", is_dead) as scene:
+        scene.cloud.order_errors = list(codes)
         repair(scene)
         if scene.cloud.open_operations:
             abandon(scene)
@@ -73,8 +137,8 @@ def test_a_failed_order_is_no_purchase(code):
 @pytest.mark.parametrize("code", ERRORS[1:])
 def test_a_refusal_leaves_no_operation_open(code):
     with playing("plain") as scene:
-        scene.cloud.order_errors = [code]
-        scene.run(ADD)
+        scene.cloud.order_errors = [code, code]
+        assert scene.run(ADD).code != ExitCode.OK
         assert not scene.cloud.open_operations
 
 
@@ -87,10 +151,11 @@ def test_a_full_quota_leads_to_no_other_zone():
 
 def test_a_failure_of_yesterday_does_not_count():
     with playing("plain") as scene:
-        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        scene.cloud.zone_errors = {ZONES[0]: INTERNAL_FAILURE}
         scene.run(ADD)
+        abandon(scene)
         waits(25 * HOUR)(scene)
-        assert "try again" in scene.run(ADD).err
+        assert "failed again" not in scene.run(ADD).err
 
 
 @pytest.mark.parametrize(("zone", "code"), [(ZONES[0], ExitCode.OK), (ZONES[1], ExitCode.CONFLICT)])
@@ -118,9 +183,7 @@ def paste_addition(scene, printed):
 
 def is_refused_twice(scene, check):
     scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
-    advice = scene.run(check)
-    paste_addition(scene, advice)
-    return paste_addition(scene, advice)
+    return paste_addition(scene, scene.run(check))
 
 
 def test_the_hint_for_another_zone_works_beside_a_failed_hsm():
@@ -142,7 +205,6 @@ def test_the_hint_for_another_zone_keeps_the_options_for_clients(options, update
     with playing("plain") as scene:
         scene.machine.context = replace(scene.machine.context, update_clients=updates_by_default)
         scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
-        scene.run(ADD + options)
         assert scene.run(ADD + options).err.endswith(f"--zone {ZONES[1]}{options}\n")
 
 
@@ -150,6 +212,18 @@ def test_status_does_not_advise_the_zone_that_refuses():
     with playing("plain", is_checked, gets_new_key, PAUSE, is_dead, waits(30 * MINUTE)) as scene:
         is_refused_twice(scene, "status orders")
         assert paste_addition(scene, scene.run("status orders")).code == ExitCode.OK
+
+
+def test_status_buys_no_further_hsm_while_an_empty_zone_refuses():
+    with playing("plain", is_dead) as scene:
+        section = replace(scene.machine.context.cluster[scene.cluster.cluster_id], min_azs=3)
+        scene.machine.context = replace(scene.machine.context, cluster={scene.cluster.cluster_id: section})
+        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        repair(scene)
+        assert repair(scene).code == ExitCode.OK
+        printed = scene.run("status orders").out
+        assert f"Wait for {ZONES[0]}" in printed
+        assert "hsm add" not in printed
 
 
 def test_one_hsm_in_another_zone_is_enough_for_an_hsm_that_counts_fewer_keys():

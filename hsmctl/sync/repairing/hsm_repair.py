@@ -42,7 +42,7 @@ from hsmctl.cluster.rules.staying import HsmLife
 from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
-from hsmctl.cluster.zones import HsmZones, RefusedOnce
+from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS, LONGEST_REPLACEMENT
 from hsmctl.sync.checking.checks import SyncChecks
@@ -303,7 +303,7 @@ class HsmRepairs(Service):
                 raise
             cluster = self.account.cluster(results["cluster_id"])
             again = self._recall(cluster).repair_command(refusal.faulty)
-            if isinstance(error, RefusedOnce) or (is_unanswered and not refusal.other_zone):
+            if is_unanswered and not refusal.other_zone:
                 raise type(error)(error.what, error.why, "try again: " + again) from cause
             if refusal.other_zone and isinstance(error, OperationFailed):
                 raise type(error)(

@@ -35,7 +35,7 @@ from hsmctl.cluster.rules.hsm_steps import FinalSize, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.orders import HELD_FOR_KEYS
 from hsmctl.cluster.rules.parking import return_from_parking
 from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
-from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, zone_doubts
+from hsmctl.cluster.rules.zone_doubts import CHANGES_REFUSED, ZoneDoubts, zone_doubts
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.observation import RECENT, Method, Observation, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems
@@ -275,9 +275,14 @@ class Situation:
             return str(note.details[EVIDENCE_SAVED])
         return ""
 
+    @property
+    def zone_doubts(self) -> ZoneDoubts:
+        """The AZs in which AWS has just refused HSMs."""
+        return zone_doubts(self.cluster, (), self.actions.operations, self.now)
+
     def zone_for_replacement(self, faulty: Hsm) -> str:
         """Return the faulty HSM's AZ, or another if AWS has just refused HSMs there."""
-        avoided = zone_doubts(self.cluster, (), self.actions.operations, self.now).avoided
+        avoided = self.zone_doubts.avoided
         if faulty.zone not in avoided:
             return faulty.zone
         # An AZ without an HSM may have no CloudHSM, so it comes last.
