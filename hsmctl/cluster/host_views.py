@@ -5,16 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import partial
+from dataclasses import replace
+from datetime import datetime
+from functools import cached_property, partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import DeviceError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import seconds_left
+from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.staying import HostView
 from hsmctl.connection import Service
 from hsmctl.host.rules.skipped_hosts import is_cut_short
+from hsmctl.net.open_ports import OpenPorts
 
 _ROUND: ContextVar[dict[object, HostView | None]] = ContextVar("host_views")
 
@@ -51,6 +55,27 @@ class HostViews(Service):
                         return answer.value
                     views.append(answer.value)
         return max(self._unblocked(cluster, views), key=lambda view: view.connected, default=None)
+
+    def dated(self, cluster: Cluster, view: HostView) -> HostView:
+        """Return the view with the time since which it has lasted, so that repeated checks await no further metric."""
+        now = self.clock.now()
+        first_at, last_at = self._periods.get((cluster.cluster_id, view.connected), (now, now))
+        if now - last_at > SETTLED:
+            first_at = now
+        self._periods[cluster.cluster_id, view.connected] = (first_at, now)
+        return replace(view, since=first_at)
+
+    def open_ids(self, cluster: Cluster, view: HostView) -> frozenset[str]:
+        """Return the HSMs to which a host gets a TCP connection. One that reaches no HSM is not asked."""
+        if not view.connected:
+            return frozenset()
+        read = partial(self.use(OpenPorts).hsm_ids, view.host, cluster)
+        return self.account.read_once(("open ports", view.host, cluster.hsms), read)
+
+    @cached_property
+    def _periods(self) -> dict[tuple[str, int], tuple[datetime, datetime]]:
+        """By cluster and number of connected HSMs, when a deletion first and last found that number."""
+        return {}
 
     def _ask(self, cluster: Cluster, host: str) -> HostView | None:
         """Raise for a host that does not answer, has the wrong addresses or CA, or cannot use cloudhsm-cli."""

@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 from typing import TypeVar
 
 from hsmctl.aws.cluster import Backup, Cluster, Hsm, HsmState
-from hsmctl.aws.metrics import Samples
+from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, NotFound
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
@@ -23,6 +23,7 @@ from hsmctl.change.operations import Reader
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition
+from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.host_views import HostViews
 from hsmctl.cluster.io.customer_ca import FileCustomerCa
@@ -30,7 +31,7 @@ from hsmctl.cluster.io.metrics import LONGEST_RETENTION, AwsMetrics
 from hsmctl.cluster.rules import safety_checks
 from hsmctl.cluster.rules.count_gaps import SETTLED, latest_common_counts, latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.safety_checks import UNREAD_LIFE, Removal, removal_of
-from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, judge_life, staying_hsms
+from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expect_life, judge_life, staying_hsms
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import FIRST_METRICS
 
@@ -43,7 +44,8 @@ KEY_COUNT_METRIC = "HsmKeysTokenOccupied"
 """The metric that counts token keys on an HSM (user guide, hsm-metrics-cw)."""
 UNHEALTHY = "HsmUnhealthy"
 
-_NEW_COUNTS_WITHIN = timedelta(minutes=10)
+_NEW_METRICS_WITHIN = timedelta(minutes=10)
+_NEW_HEALTH = "CloudWatch to show that the HSMs work, which takes a few minutes"
 _ALWAYS = (SafetyCheck.SETTLED, SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES)
 _WITH_HEALTH = frozenset({SafetyCheck.KEY_STORE, SafetyCheck.SIZE, SafetyCheck.ZONES})
 _BEFORE_LAST_HSM = (SafetyCheck.CUSTOMER_CA, SafetyCheck.BACKUP)
@@ -117,12 +119,17 @@ class SafetyChecks(Service):
         """Return whether the HSM is DEGRADED, unhealthy or mute."""
         return hsm.state is HsmState.DEGRADED or hsm.hsm_id in self.failures(cluster).failed_ids
 
-    def life(self, cluster: Cluster) -> HsmLife:
-        """Ask CloudWatch and a client host which HSMs live. Before its activation, nothing relies on a cluster's."""
+    def life(self, cluster: Cluster, *, is_due: bool = False) -> HsmLife:
+        """Ask CloudWatch and a client host which HSMs live. Before its activation, nothing relies on a cluster's.
+
+        Args:
+            is_due: Whether a deletion follows now. Until then, metrics that are still to come can be expected.
+        """
         if not (safety_checks.has_keys(cluster) and cluster.active_hsms):
             return HsmLife()
         reports = self._health_reports(cluster)
-        return judge_life(cluster, reports, self.use(HostViews).shared(cluster, _working_count(cluster, reports)))
+        view = self.use(HostViews).shared(cluster, _working_count(cluster, reports))
+        return self._judge_life(cluster, reports, view, is_due=is_due)
 
     def failures(self, cluster: Cluster) -> HsmLife:
         """Like `life`, but quick: a host is asked only if an HSM's metrics have stopped."""
@@ -132,30 +139,50 @@ class SafetyChecks(Service):
             view = self.use(HostViews).shared(cluster, _working_count(cluster, reports))
         return judge_life(cluster, reports, view)
 
-    def life_after_check(self, cluster: Cluster, seen: HostView | None) -> HsmLife:
+    def life_after_check(self, cluster: Cluster, seen: HostView | None, *, is_due: bool = False) -> HsmLife:
         """Like `life`, after a check whose host has `seen` that; None if no host has answered."""
         reports = self._health_reports(cluster)
         expected = _working_count(cluster, reports)
         if seen and seen.connected < expected:
             seen = self.use(HostViews).best(cluster, expected)
-        return judge_life(cluster, reports, seen)
+        return self._judge_life(cluster, reports, seen, is_due=is_due)
+
+    def await_life(self, cluster: Cluster) -> bool:
+        """Wait up to ten minutes for metrics of the HSMs that a host misses; return whether any were awaited."""
+        has_waited = False
+        while missed_at := self.life(cluster, is_due=True).missed_at:
+            if self.clock.now() - missed_at >= _NEW_METRICS_WITHIN:
+                break
+            PROGRESS.debug("waiting for %s", _NEW_HEALTH)
+            self.clock.sleep(max(1.0, self.connection.poll_interval))
+            has_waited = True
+        return has_waited
+
+    def _judge_life(self, cluster: Cluster, reports: HealthReports, view: HostView | None, *, is_due: bool) -> HsmLife:
+        views = self.use(HostViews)
+        if view and is_due:
+            return judge_life(cluster, reports, views.dated(cluster, view))
+        life = judge_life(cluster, reports, view)
+        if view and life.unnamed_count:
+            return expect_life(cluster, reports, view, life, views.open_ids(cluster, view))
+        return life
 
     def _health_reports(self, cluster: Cluster) -> HealthReports:
         health = self._last_health(cluster)
         if isinstance(health, Failed):
             return HealthReports(error=health.error)
         active_ids = frozenset(hsm.hsm_id for hsm in cluster.active_hsms)
-        unreported_ids = active_ids - health.value.keys()
+        last_values = {hsm_id: sample for hsm_id, sample in health.value.items() if hsm_id in active_ids}
+        unreported_ids = active_ids - last_values.keys()
         stopped_ids: frozenset[str] = frozenset()
-        if unreported_ids and unreported_ids != active_ids:
+        if unreported_ids and last_values:
             read = self.use(AwsMetrics).samples
             earlier = _outcome(lambda: read(cluster.cluster_id, sorted(unreported_ids), UNHEALTHY, LONGEST_RETENTION))
             stopped_ids = frozenset(latest_hsm_counts(value_or(earlier, {})))
         joined_ids = self.connection.rosters.of(cluster).joined_since(self.clock.now() - FIRST_METRICS)
-        unhealthy_ids = frozenset(hsm_id for hsm_id, value in health.value.items() if value > 0) & active_ids
         return HealthReports(
-            healthy_ids=active_ids - unreported_ids - unhealthy_ids,
-            unhealthy_ids=unhealthy_ids,
+            healthy_at={hsm_id: sample.at for hsm_id, sample in last_values.items() if not sample.value},
+            unhealthy_ids=frozenset(hsm_id for hsm_id, sample in last_values.items() if sample.value),
             stopped_ids=stopped_ids,
             new_ids=(unreported_ids - stopped_ids) & joined_ids,
         )
@@ -170,13 +197,20 @@ class SafetyChecks(Service):
                 Command("cluster list", cluster=None),
             )
         key = SafetyCheck(precondition.key)
-        waivers = {key: precondition.waived}
-        return self.check_removal(clusters[0], removal_of(precondition.inputs), [key], waivers)[0]
+        cluster = clusters[0]
+        removal = removal_of(precondition.inputs)
+        is_due = key in _WITH_HEALTH and not precondition.marks.is_preview
+        if is_due:
+            removal = replace(removal, life=self.life(cluster, is_due=True))
+        (check,) = self.check_removal(cluster, removal, [key], {key: precondition.waived})
+        if not check.met and removal.life.missed_at and self.await_life(cluster):
+            return self._recheck(precondition, results)
+        return check
 
     def await_counts(self, cluster: Cluster, since: datetime) -> None:
         """Wait up to ten minutes until each working HSM has a key count from after `since`."""
         working_ids = {hsm.hsm_id for hsm in staying_hsms(cluster, (), self.failures(cluster).failed_ids)}
-        deadline = self.clock.monotonic() + _NEW_COUNTS_WITHIN.total_seconds()
+        deadline = self.clock.monotonic() + _NEW_METRICS_WITHIN.total_seconds()
         while True:
             samples = self._key_counts(cluster)
             if isinstance(samples, Failed):
@@ -207,7 +241,10 @@ class SafetyChecks(Service):
             ),
             SafetyCheck.HEALTHY: lambda: safety_checks.healthy(cluster, removal, self.unhealthy(cluster)),
         }
-        return checks[key]().waived_by(waivers.get(key, ""))
+        check = checks[key]().waived_by(waivers.get(key, ""))
+        if key is SafetyCheck.ZONES and removal.life.expectation:  # every deletion has this check
+            return check.with_inputs(CheckMarks(waits_for=_NEW_HEALTH))
+        return check
 
     def _key_counts(self, cluster: Cluster) -> Outcome[Samples]:
         return self._metric(cluster, KEY_COUNT_METRIC, self.context.conveniences.counts_span)
@@ -223,14 +260,15 @@ class SafetyChecks(Service):
         health = self._last_health(cluster)
         if isinstance(health, Failed):
             return health
-        return Ok(frozenset(hsm_id for hsm_id, value in health.value.items() if value > 0))
+        return Ok(frozenset(hsm_id for hsm_id, sample in health.value.items() if sample.value))
 
-    def _last_health(self, cluster: Cluster) -> Outcome[Mapping[str, int]]:
+    def _last_health(self, cluster: Cluster) -> Outcome[Mapping[str, Sample]]:
         """Return the last value of each HSM that has a recent one."""
         samples = self._metric(cluster, UNHEALTHY, SETTLED)
         if isinstance(samples, Failed):
             return samples
-        return Ok(latest_hsm_counts(select_recent(samples.value, self.clock.now())))
+        recent = select_recent(samples.value, self.clock.now())
+        return Ok({hsm_id: values[-1] for hsm_id, values in recent.items() if values})
 
     def _backups(self, cluster: Cluster) -> Outcome[Sequence[Backup]]:
         return _outcome(lambda: self.use(Backups).usable_backups(cluster.cluster_id))

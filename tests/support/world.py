@@ -66,6 +66,7 @@ from hsmctl.lab_client.io.lab_program import LabProgram
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
+from hsmctl.net.open_ports import OpenPorts
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
 from hsmctl.posture.io.iam import AwsAccountAccess, iam_trail
 from hsmctl.posture.io.records import AwsAccountRecords
@@ -252,6 +253,10 @@ class World:
         self.stand_in(connection)
         return connection
 
+    def open_hsm_ids(self, host, cluster):
+        """The HSMs to which a host gets a TCP connection."""
+        return frozenset(self.consoles.cluster.connected)
+
     def stand_in(self, connection: Connection) -> None:
         """Put this world in the place of the connection's outside; locks are real, in the folder of the settings."""
         connection.clock, connection.aws, connection.tokens = self.clock, self.aws, self.tokens
@@ -279,6 +284,7 @@ class World:
             AwsNetwork: self.network,
             LinkMetrics: self.link_metrics,
             GroupLeftovers: SimpleNamespace(groups_referring_to=lambda _: []),
+            OpenPorts: SimpleNamespace(hsm_ids=self.open_hsm_ids),
             PortProbe: SimpleNamespace(probe=lambda _, target: ProbeResult(target=target, answer=self.port_answer)),
             AwsKmsKeys: _KMS_WITHOUT_KEYS.keys,
             AwsStoreNetwork: _KMS_WITHOUT_KEYS.network,

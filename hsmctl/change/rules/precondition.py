@@ -30,6 +30,8 @@ class CheckMarks(Inputs):
     """Set if it lists keys before a deletion: the operator's reason for going on if that fails, or empty."""
     waits_for: str | None = None
     """What it waits for, if that can take minutes."""
+    is_preview: bool = False
+    """Its step does not follow now, so it waits for nothing."""
     limit: str | None = None
     """What it leaves out, if it is always incomplete."""
     ends_operation: str | None = None
@@ -98,8 +100,9 @@ class Precondition:
         return replace(self, inputs={**self.inputs, **inputs.stored()})
 
     def without_waiting(self) -> Precondition:
-        """Return a check that is content with the present key counts."""
-        return replace(self, inputs={name: text for name, text in self.inputs.items() if name != "awaits_counts"})
+        """Return a check that is content with the present metrics."""
+        inputs = {name: text for name, text in self.inputs.items() if name != "awaits_counts"}
+        return replace(self, inputs=inputs).with_inputs(CheckMarks(is_preview=True))
 
     @property
     def fingerprint(self) -> str:

@@ -151,7 +151,8 @@ def no_hold(cluster_id: str, hold: Outcome[Hold | None]) -> Precondition:
 def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[KeyStore]]) -> Precondition:
     """Check that no KMS key store uses the cluster, or two ACTIVE HSMs in two zones remain for it.
 
-    Removing only HSMs that are not ACTIVE passes too, because the key store loses no ACTIVE HSM by it.
+    Removing only HSMs that are not ACTIVE passes too, because the key store loses no ACTIVE HSM by it. If only failed
+    ones are removed, the two that remain may be in one zone.
     """
     remaining = {zone: count for zone, count in leaving.left(cluster).items() if count}
     base = Precondition(
@@ -170,11 +171,22 @@ def no_key_store(cluster: Cluster, leaving: Removal, stores: Outcome[Sequence[Ke
     linked_stores = [store for store in stores.value if store.cluster_id == cluster.cluster_id]
     stores_text = ", ".join(f"{store.name} is linked and {store.state}" for store in linked_stores)
     removes_only_inactive = bool(leaving.hsm_ids) and not leaving.takes_active(cluster)
-    enough_remain = sum(remaining.values()) >= 2 and len(remaining) >= 2
+    keeps_zones = len(remaining) >= 2 or (bool(leaving.hsm_ids) and leaving.hsm_ids <= leaving.life.failed_ids)
+    enough_remain = sum(remaining.values()) >= 2 and keeps_zones
     if not linked_stores or removes_only_inactive or enough_remain:
         return replace(base, holds=True, why=stores_text or "no key store is linked")
     left_text = f"working HSMs left: {sum(remaining.values())}, AZs left: {len(remaining)}"
-    return replace(base, why="; ".join(filter(None, (stores_text, leaving.life.doubt, left_text))))
+    why = "; ".join(filter(None, (stores_text, leaving.life.doubt, left_text)))
+    return replace(base, why=why, fix=_repair_advice(cluster, leaving) or base.fix)
+
+
+def _repair_advice(cluster: Cluster, leaving: Removal) -> str:
+    """Return the first step if HSMs that are not removed do not count; empty if all do."""
+    if leaving.life.unnamed_count:
+        return "find out which HSM does not answer: " + Command("net probe", cluster=cluster.cluster_id)
+    if leaving.why_fewer_stay:
+        return "repair the cluster first: " + Command("status", cluster=cluster.cluster_id)
+    return ""
 
 
 def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
@@ -185,13 +197,8 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
     what = "no ACTIVE HSM is removed"
     if takes_active:
         what = f"{remaining} will remain (minimum 2)"
-    why = f"currently {len(cluster.active_hsms)}"
-    fix = "add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id)
-    if leaving.why_fewer_stay:
-        why = leaving.why_fewer_stay
-        fix = "repair the cluster first: " + Command("status", cluster=cluster.cluster_id)
-    if leaving.life.unnamed_count:
-        fix = "find out which HSM does not answer: " + Command("net probe", cluster=cluster.cluster_id)
+    why = leaving.why_fewer_stay or f"currently {len(cluster.active_hsms)}"
+    fix = _repair_advice(cluster, leaving) or "add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id)
     is_life_unread = count >= 2 and leaving.life.error is not None and not leaving.life.has_source
     if is_life_unread:
         why = f"no client host tells whether they work, and CloudWatch could not be read: {leaving.life.error}"
@@ -211,13 +218,18 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
 def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
     """Check that the remaining HSMs are in two zones, unless the cluster was already in one zone only.
 
-    Removing all HSMs passes here, because `enough_left` refuses that.
+    A failed HSM covers no zone, so deleting it narrows nothing. Removing all HSMs passes here, because `enough_left`
+    refuses that.
     """
-    zones_before = len({hsm.zone for hsm in staying_hsms(cluster, (), leaving.life.lifeless_ids - leaving.hsm_ids)})
+    idle_ids = leaving.life.failed_ids | (leaving.life.doubtful_ids - leaving.hsm_ids)
+    zones_before = len({hsm.zone for hsm in staying_hsms(cluster, (), idle_ids)})
     zones_after = sum(1 for count in leaving.left(cluster).values() if count)
     what = f"the cluster will span {pluralize(zones_after, 'AZ')}"
     if zones_after and zones_before > 1:
         what += " (minimum 2)"
+    fix = "add an HSM in another AZ first: " + Command("hsm add", cluster=cluster.cluster_id)
+    if leaving.life.unnamed_count:
+        fix = _repair_advice(cluster, leaving)
     return Precondition(
         key=SafetyCheck.ZONES,
         what=what,
@@ -225,10 +237,7 @@ def zones_left(cluster: Cluster, leaving: Removal) -> Precondition:
         holds=zones_after >= min(2, zones_before) or zones_after == 0,
         inputs=leaving.inputs,
         why="; ".join(filter(None, (f"currently {zones_before}", leaving.life.doubt))),
-        fix="add an HSM in another AZ first: "
-        + Command("hsm add", cluster=cluster.cluster_id)
-        + ", or "
-        + waive("--allow-single-az"),
+        fix=fix + ", or " + waive("--allow-single-az"),
         waiver="--allow-single-az",
     )
 

@@ -70,6 +70,7 @@ class LastCopySearch:
         gains_hsm: bool,
         is_plan: bool = False,
         is_preview: bool = False,
+        is_due: bool = False,
     ) -> None:
         """Run the search.
 
@@ -78,11 +79,13 @@ class LastCopySearch:
             gains_hsm: Whether another HSM joins before the deletion.
             is_plan: Whether the deletion will search again, with more counts.
             is_preview: Whether to use only AWS and earlier checks. That never clears a deletion.
+            is_due: As for `SafetyChecks.life`.
         """
         self._connection = connection
         self._cluster = cluster
         self._leaving = leaving
         self._is_preview = is_preview
+        self._is_due = is_due
         self._levels = frozenset({EvidenceLevel.CONTROL}) if is_preview else levels
         self._lists_keys = EvidenceLevel.LOGIN in levels
         self._began = connection.clock.now()
@@ -248,7 +251,7 @@ class LastCopySearch:
         if self._is_preview:
             life = checks.failures(self._cluster)
         elif host := evidence.host or evidence.failed_host:
-            life = checks.life_after_check(self._cluster, HostView(host, evidence.connected or 0))
+            life = checks.life_after_check(self._cluster, HostView(host, evidence.connected or 0), is_due=self._is_due)
         else:
             life = checks.life_after_check(self._cluster, None)
         return replace(life, unhealthy_ids=frozenset(evidence.unhealthy)) if life.error else life

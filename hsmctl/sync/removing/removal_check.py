@@ -111,10 +111,12 @@ class RemovalCheck(Service):
             levels.add(EvidenceLevel.LOGIN)
         return frozenset(levels)
 
-    def examine(self, cluster: Cluster, hsm: Hsm, *, is_preview: bool = False) -> RepairGuard:
-        """Search a faulty HSM for last copies; with `is_preview`, only in what AWS and earlier checks show."""
+    def examine(self, cluster: Cluster, hsm: Hsm, *, is_preview: bool = False, is_due: bool = False) -> RepairGuard:
+        """Search a faulty HSM for last copies; the options are those of `LastCopySearch`."""
         levels = self.levels(cluster)
-        search = LastCopySearch(self.connection, cluster, (hsm.hsm_id,), levels, gains_hsm=True, is_preview=is_preview)
+        search = LastCopySearch(
+            self.connection, cluster, (hsm.hsm_id,), levels, gains_hsm=True, is_preview=is_preview, is_due=is_due
+        )
         (leaving,) = search.decision.hsms
         risks = search.risks()
         return RepairGuard(
@@ -140,9 +142,13 @@ class RemovalCheck(Service):
             since = self.clock.now() if terms.fault else started
             if not terms.fault or terms.hidden_keys is not None:
                 self.use(SafetyChecks).await_counts(cluster, since)
+        is_due = not planned.marks.is_preview
         deadline = self.clock.now() + _COUNTS_SETTLE_WITHIN
         while True:
-            check, can_improve = self._judge(cluster, inputs, terms, since)
+            check, can_improve = self._judge(cluster, inputs, terms, since, is_due=is_due)
+            if is_due and not check.met and self.use(SafetyChecks).await_life(cluster):
+                cluster = self.account.cluster(cluster.cluster_id)
+                check, can_improve = self._judge(cluster, inputs, terms, since, is_due=is_due)
             if not (since and can_improve) or self.clock.now() > deadline:
                 return check
             judged_at = self.clock.now()
@@ -151,15 +157,15 @@ class RemovalCheck(Service):
             cluster = self.account.cluster(cluster.cluster_id)
 
     def _judge(
-        self, cluster: Cluster, inputs: LastCopyInputs, terms: RepairTerms, since: datetime | None
+        self, cluster: Cluster, inputs: LastCopyInputs, terms: RepairTerms, since: datetime | None, *, is_due: bool
     ) -> tuple[Precondition, bool]:
         """Return the present result, and whether more counts can change it."""
         hsm = next((hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in inputs.leaving), None)
         if hsm is None or not terms.fault:
-            risks = self._risks(cluster, inputs, since)
+            risks = self._risks(cluster, inputs, since, is_due=is_due)
             check = no_last_copy(cluster.cluster_id, risks, inputs)
             return check, risks.may_settle and not check.met and not inputs.keys
-        guard = self.examine(cluster, hsm)
+        guard = self.examine(cluster, hsm, is_due=is_due)
         old_counts = guard.leaving.decision.why_counts_are_old(since)
         can_improve = bool(old_counts) if guard.check(inputs, terms).holds else guard.may_pass_later(terms)
         risks = replace(guard.risks, failure=guard.risks.failure or old_counts)
@@ -173,6 +179,7 @@ class RemovalCheck(Service):
         *,
         gains_hsm: bool = False,
         is_plan: bool = False,
+        is_due: bool = False,
     ) -> RemovalRisks:
         """Return what a removal can destroy. Unlike a repair, it accepts no HSM that is unreached or uncounted.
 
@@ -185,11 +192,11 @@ class RemovalCheck(Service):
             return RemovalRisks(basis="it holds no keys")
         is_only_hsm = inputs.is_last and leaving == ids_with_keys
         if is_only_hsm:
-            life = self.use(SafetyChecks).life(cluster)
+            life = self.use(SafetyChecks).life(cluster, is_due=is_due)
             if len(staying_hsms(cluster, (), life.lifeless_ids)) > life.unnamed_count:
                 return RemovalRisks(basis="the cluster is restored from its backup")
         search = LastCopySearch(
-            self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm, is_plan=is_plan
+            self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm, is_plan=is_plan, is_due=is_due
         )
         risks = search.risks()
         decision = search.decision

@@ -2,17 +2,20 @@
 
 from contextlib import contextmanager
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
+from support.model.cloud import Mishaps
 from support.model.faulty_hsm import is_dead, is_mute
 from support.model.last_copies import has_no_host, playing, waits
 from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import DAY, HOUR, MINUTE
-from support.sample_cluster import HSMS, three_hsms
+from support.sample_cluster import HSMS, NOW, ZONES, three_hsms
 
 from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.key_store import KeyStore
 from hsmctl.base.errors import ExitCode
-from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, judge_life
+from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expect_life, judge_life
 from hsmctl.net.client_paths import ClientPathReader
 
 A, B, C = HSMS
@@ -21,9 +24,11 @@ PARK = "cluster scale orders --to 0 --allow-outage test"
 CONFIRM = "--confirm 4d5e6f"
 
 
-def reports(*, unhealthy=(), stopped=(), new=(), unreported=()):
+def reports(*, unhealthy=(), stopped=(), new=(), unreported=(), late=()):
+    """The last values of the `late` HSMs are from before NOW."""
+    healthy_ids = frozenset(HSMS).difference(unhealthy, stopped, new, unreported)
     return HealthReports(
-        healthy_ids=frozenset(HSMS).difference(unhealthy, stopped, new, unreported),
+        healthy_at={hsm_id: NOW - timedelta(minutes=hsm_id in late) for hsm_id in healthy_ids},
         unhealthy_ids=frozenset(unhealthy),
         stopped_ids=frozenset(stopped),
         new_ids=frozenset(new),
@@ -48,6 +53,36 @@ def reports(*, unhealthy=(), stopped=(), new=(), unreported=()):
 def test_the_signs_of_life(health, connected, life):
     view = None if connected is None else HostView("app1", connected)
     assert replace(judge_life(three_hsms(), health, view), doubt="") == life
+
+
+@pytest.mark.parametrize(
+    ("health", "connected", "life"),
+    [
+        pytest.param(reports(), 0, HsmLife(), id="all have a metric since the miss"),
+        pytest.param(reports(late=[A]), 0, HsmLife(unnamed_count=1, missed_at=NOW), id="one has none yet"),
+        pytest.param(reports(late=HSMS), 2, HsmLife(unnamed_count=1, missed_at=NOW), id="the host reaches the others"),
+        pytest.param(reports(stopped=[A]), 0, HsmLife(doubtful_ids={A}), id="no metric comes from a stopped one"),
+        pytest.param(reports(unreported=HSMS), 0, HsmLife(unnamed_count=3), id="none can be awaited"),
+    ],
+)
+def test_a_missed_hsm_lives_once_it_has_a_later_metric(health, connected, life):
+    assert replace(judge_life(three_hsms(), health, HostView("app1", connected, since=NOW)), doubt="") == life
+
+
+@pytest.mark.parametrize(
+    ("health", "connected", "open_ids", "unnamed_count"),
+    [
+        pytest.param(reports(), 0, (), 0, id="the host reaches no HSM"),
+        pytest.param(reports(), 1, HSMS, 0, id="it gets a TCP connection to each"),
+        pytest.param(reports(), 1, (A, B), 1, id="it gets none to one"),
+        pytest.param(reports(), 2, (A, B), 1, id="it gets one only to those that it reaches"),
+        pytest.param(reports(new=[A]), 0, HSMS, 1, id="one has no recent metric"),
+    ],
+)
+def test_when_a_plan_may_expect_a_metric(health, connected, open_ids, unnamed_count):
+    view = HostView("app1", connected)
+    life = judge_life(three_hsms(), health, view)
+    assert expect_life(three_hsms(), health, view, life, open_ids).unnamed_count == unnamed_count
 
 
 @pytest.mark.parametrize("state", [HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS])
@@ -115,13 +150,101 @@ def team_of_orders(size=3):
         yield team, Member(team, "laptop")
 
 
-def test_a_dead_only_hsm_is_not_parked_while_cloudwatch_is_late():
+@pytest.mark.parametrize("is_mute", [False, True])
+def test_a_dead_only_hsm_is_not_parked_while_cloudwatch_is_late(is_mute):
     with team_of_orders(size=1) as (team, laptop):
-        team.orders.set_dead(*team.orders.hsms, is_dead=True)
+        (hsm_id,) = team.orders.hsms
+        team.orders.hsms[hsm_id].is_mute = is_mute
+        team.orders.set_dead(hsm_id, is_dead=True)
         refused = laptop.run(f"{PARK} {CONFIRM}")
         assert refused.code == ExitCode.CONFLICT
-        assert "reaches 0 of 1 HSM" in refused.err
-        assert "restores them" not in refused.out + refused.err
+        assert "does not connect to any HSM" in refused.err
+        assert hsm_id in team.orders.hsms
+
+
+def break_hosts(team, *faults):
+    for host in team.hosts.values():
+        host.faults.update(faults)
+
+
+@pytest.mark.parametrize("fault", ["no route", "refused by TLS"])
+def test_a_host_that_reaches_no_hsm_delays_a_parking_until_a_later_metric(fault):
+    with team_of_orders(size=1) as (team, laptop):
+        break_hosts(team, fault)
+        began = team.cloud.timeline.now
+        waits_before_deletion = []
+        team.cloud.before_deletion = lambda *_: waits_before_deletion.append(team.cloud.timeline.now - began)
+        assert laptop.run(f"{PARK} {CONFIRM}").code == ExitCode.OK
+        assert MINUTE <= min(waits_before_deletion) <= 6 * MINUTE
+
+
+def test_a_hold_that_is_set_during_that_wait_stops_the_deletion():
+    with team_of_orders(size=1) as (team, laptop):
+        break_hosts(team, "no route")
+        team.cloud.timeline.later(30, lambda: laptop.run("sync hold set orders --reason wait"))
+        assert "on hold" in laptop.run(f"{PARK} {CONFIRM}").err
+
+
+def test_a_stale_client_stops_no_parking():
+    with team_of_orders() as (team, laptop):
+        break_hosts(team, "no discovery")
+        for host in team.hosts.values():
+            host.addresses = host.addresses[:1]
+        assert laptop.run(f"{PARK} {UNEQUAL} {CONFIRM}").code == ExitCode.OK
+
+
+def test_the_preview_of_a_resume_waits_for_no_metric():
+    with team_of_orders() as (team, laptop):
+        break_hosts(team, "no route")
+
+        def die_after_first_deletion(kind, _):
+            if kind == "step-done":
+                team.cloud.mishaps.dies = team.cloud.mishaps.calls + 3
+
+        team.cloud.after_record = die_after_first_deletion
+        laptop.run(f"{PARK} {UNEQUAL} {CONFIRM}")
+        team.cloud.after_record = lambda *_: None
+        team.cloud.mishaps = Mishaps()
+        team.cloud.timeline.sleep(HOUR)
+        began = team.cloud.timeline.now
+        (operation_id,) = team.cloud.open_operations
+        assert laptop.run(f"operation resume {operation_id} --dry-run").code == ExitCode.OK
+        assert team.cloud.timeline.now - began < MINUTE
+
+
+def beside_key_store(team, laptop):
+    store = KeyStore(store_id="cks-1", name="store", cluster_id=team.orders.cluster_id, state="connected")
+    laptop.estate.stores = (store,)
+
+
+def test_a_hosts_own_fault_stops_no_replacement_beside_a_key_store():
+    with team_of_orders(size=2) as (team, laptop):
+        beside_key_store(team, laptop)
+        break_hosts(team, "refused by TLS")
+        assert laptop.run(f"hsm replace {team.orders.reached[0]} {UNEQUAL} {CONFIRM}").code == ExitCode.OK
+
+
+def test_a_doubt_does_not_advise_deleting_a_key_store():
+    with team_of_orders(size=2) as (team, laptop):
+        beside_key_store(team, laptop)
+        break_hosts(team, "one route")
+        refused = laptop.run(f"hsm replace {team.orders.reached[0]} {UNEQUAL} --dry-run")
+        assert "find out which HSM does not answer" in refused.out
+        assert "delete the key store" not in refused.out
+
+
+@pytest.mark.parametrize("has_key_store", [False, True])
+@pytest.mark.parametrize(("is_dead", "code"), [(True, ExitCode.OK), (False, ExitCode.CONFLICT)])
+def test_only_a_working_hsm_covers_its_zone(has_key_store, is_dead, code):
+    with team_of_orders(size=2) as (team, laptop):
+        if has_key_store:
+            beside_key_store(team, laptop)
+        leaving_id, _ = team.orders.hsms
+        team.cloud.add_hsm(team.orders.cluster_id, ZONES[1])
+        team.cloud.timeline.sleep(HOUR)
+        team.orders.set_dead(leaving_id, is_dead=is_dead)
+        team.cloud.timeline.sleep(10 * MINUTE)
+        assert laptop.run(f"hsm remove {leaving_id} {UNEQUAL} --dry-run").code == code
 
 
 @pytest.mark.parametrize("fault", ["silent", "wrong CA", "broken cli", "unknown cli"])
