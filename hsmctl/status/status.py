@@ -58,6 +58,7 @@ from hsmctl.status.rules.unfinished import (
 from hsmctl.status.unfinished import UnfinishedWorkFinder
 from hsmctl.sync.checking.check_sources import is_only_counted, required_users
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.listing.owner_passwords import password_command
@@ -239,6 +240,7 @@ class StatusChecks(Service):
         If HSMs have no metrics, this looks up whether they are new, and judges again. That can cost a request to
         CloudTrail, so it is not done in advance. Nor is reading the counts of a failed HSM.
         """
+        facts = self._without_healed_surpluses(facts, deadline)
         store_passwords = password_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
         refused_passwords = self._refused_passwords(facts, deadline)
         facts = replace(facts, other_passwords=self._other_passwords(facts))
@@ -254,6 +256,12 @@ class StatusChecks(Service):
             return status
         new_ids = new_hsms(self.connection, facts.situation, ids_without_metrics, deadline)
         return cluster_status(replace(facts, new_hsms=new_ids), options.oldest_backup)
+
+    def _without_healed_surpluses(self, facts: Facts, deadline: float) -> Facts:
+        observations = self.use(HealedSurpluses).end(facts.cluster, facts.observations, deadline)
+        if len(observations) == len(facts.observations):
+            return facts
+        return replace(facts, memory=Ok(replace(value_or(facts.memory, Memory()), observations=tuple(observations))))
 
     def _refused_passwords(self, facts: Facts, deadline: float) -> dict[str, StoredPassword]:
         """Look up where the settings now read the passwords that were refused; no password is read."""

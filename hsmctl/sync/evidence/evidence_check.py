@@ -66,6 +66,7 @@ from hsmctl.state.rules.certificates import count_stored
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclosed_problems
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
+from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.password_problems import PasswordProblems
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
@@ -450,6 +451,7 @@ class EvidenceChecks(Service):
 
         So is a surplus that has left with its HSM. Each finding names the backups that may still have the key or user.
         """
+        observations = self.use(HealedSurpluses).end(cluster, observations, deadline)
         all_problems = open_problems(observations, cluster, self.clock.now())
         problems = [problem for problem in all_problems if problem.vanished_in]
         if not problems and not departed_surpluses(all_problems, cluster):

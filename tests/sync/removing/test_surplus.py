@@ -126,6 +126,70 @@ def test_equal_counts_end_it_while_the_hsm_works():
         assert scene.run("status orders").code == ExitCode.OK
 
 
+def heals(scene):
+    for name in (*scene.cluster.last_copies(scene.faulty), "cu_new"):
+        scene.cluster.repair(name)
+    PAUSE(scene)
+
+
+def all_are_replaced(scene):
+    scene.cloud.maintain(scene.cluster.cluster_id)
+    waits(3 * HOUR)(scene)
+
+
+def others_are_replaced(scene):
+    for hsm_id in list(scene.cluster.hsms)[1:]:
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, hsm_id)
+    waits(HOUR)(scene)
+
+
+@pytest.mark.parametrize("check", ["status orders", "sync check orders", "sync check orders --via each-hsm"])
+@pytest.mark.parametrize(
+    "events",
+    [
+        pytest.param((is_replaced,), id="at once"),
+        pytest.param((waits(3 * DAY), is_replaced, waits(20 * DAY)), id="weeks ago"),
+        pytest.param((is_dead, waits(2 * DAY), is_replaced), id="after its death"),
+        pytest.param((all_are_replaced,), id="in a maintenance"),
+        pytest.param((others_are_replaced, all_are_replaced, all_are_replaced), id="beside HSMs that were never seen"),
+    ],
+)
+def test_a_surplus_that_has_healed_unseen_is_no_loss(events, check):
+    with playing(*HAS_SURPLUS, status, heals, *events) as scene:
+        assert "may be lost" not in scene.run(check).out
+
+
+def test_that_end_is_stored():
+    with playing(*HAS_SURPLUS, status, heals, is_replaced, status) as scene:
+        scene.cloud.obstacles.add("metrics denied")
+        assert "may be lost" not in status(scene)
+
+
+def denies_metrics(scene):
+    scene.cloud.obstacles.add("metrics denied")
+
+
+def is_unhealthy(scene):
+    """It still reports its counts."""
+    scene.cluster.hsms[scene.faulty].is_unhealthy = True
+
+
+@pytest.mark.parametrize(
+    "events",
+    [
+        pytest.param((heals, is_replaced, denies_metrics), id="CloudWatch cannot be read"),
+        pytest.param((heals, gets_new_key, waits(HOUR), is_replaced), id="it has a new surplus"),
+        pytest.param((heals, gets_new_user, waits(HOUR), is_replaced), id="it has a user more"),
+        pytest.param((is_dead, PAUSE, others_get_new_key, PAUSE, is_replaced), id="the others outgrow a dead one"),
+        pytest.param((is_unhealthy, others_get_new_key, waits(HOUR), is_replaced), id="they outgrow an unhealthy one"),
+        pytest.param((is_degraded, status, others_get_new_key, waits(HOUR), is_replaced), id="or a DEGRADED one"),
+    ],
+)
+def test_a_surplus_stays_unless_the_last_counts_of_the_working_hsm_are_equal(events):
+    with playing(*HAS_SURPLUS, status, *events) as scene:
+        assert "A key may be lost" in status(scene)
+
+
 def test_equal_counts_do_not_end_it_on_a_failed_hsm():
     with playing(*HAS_SURPLUS, falls_silent, status, others_get_new_key, waits(2 * HOUR), status, is_replaced) as scene:
         assert "A key may be lost" in status(scene)

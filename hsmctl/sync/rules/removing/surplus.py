@@ -7,7 +7,8 @@ unlisted is treated alike, because that can hide a surplus.
     the decision finds nothing at risk, without a doubt  it ends
     the problems of listed keys or users account for it  it ends, and these go on
     hsmctl deletes the HSM                               it ends
-    the HSM leaves in another way                        something may be lost; only a dismissal ends it
+    it has left, and its last counts were equal          it ends (`healed_surplus.py`)
+    it has left in another way                           something may be lost; only a dismissal ends it
 
 The subject has the topic TOKENS, because a colleague's earlier release could not read a new topic.
 """
