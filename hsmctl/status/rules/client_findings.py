@@ -28,7 +28,7 @@ from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_prob
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding, unclosed_problems
 from hsmctl.status.rules.facts import ClientReach, Facts
-from hsmctl.status.rules.host_problems import check_fix, dismissal_if_untested, host_problems, is_host_gone
+from hsmctl.status.rules.host_problems import check_fix, host_problems, is_host_gone
 from hsmctl.status.rules.problem import Cause, PathFault, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel, some_hsms
 
@@ -149,6 +149,7 @@ def judge_probes(facts: Facts) -> Iterator[Problem]:
     for probe in failed_probes(facts):
         if not _is_explained(probe, facts):
             failed_by_client.setdefault(probe.client, []).append(probe)
+    stored_by_subject = {problem.finding.subject: problem for problem in unclosed_problems(facts.observations)}
     for client, failed in failed_by_client.items():
         worst = failed[0]
         hsms = tuple(sorted({probe.hsm_id for probe in failed}))
@@ -163,6 +164,7 @@ def judge_probes(facts: Facts) -> Iterator[Problem]:
             client=client,
             hsms=hsms if worst.answer else (),
             as_of=worst.at,
+            stored=stored_by_subject.get(worst.subject),
             remedy=Remedy(fix=Fix(command=Command("net probe", cluster=facts.cluster.cluster_id, options=origin))),
         )
 
@@ -240,13 +242,14 @@ def judge_addresses(facts: Facts) -> Iterator[Problem]:
             about=f"{Topic.ADDRESSES} {client}",
             client=client,
             as_of=open_problem.found_in.at,
+            stored=open_problem,
             remedy=Remedy(
                 fix=Fix(command=configure_command(facts.cluster.cluster_id, client, has_other_hosts=has_other_hosts))
             ),
         )
         if open_problem.standing is ProblemStanding.OLD:
             problem = replace(problem, severity=StatusSeverity.UNKNOWN, remedy=Remedy(fix=check_fix(facts, client)))
-        yield replace(problem, remedy=replace(problem.remedy, suggestion=dismissal_if_untested(open_problem, facts)))
+        yield problem
 
 
 def judge_skipped_hosts(facts: Facts) -> Iterator[Problem]:
@@ -304,6 +307,7 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
             about=" ".join(stored.subject),
             client=client,
             as_of=open_problem.found_in.at,
+            stored=open_problem,
             remedy=Remedy(fix=check_fix(facts, client)),
         )
         if open_problem.standing is not ProblemStanding.OLD:
@@ -312,6 +316,4 @@ def judge_availability(facts: Facts) -> Iterator[Problem]:
                 add_hsm = Command("hsm add", cluster=facts.cluster.cluster_id)
                 suggestion = Fix(command=add_hsm, says="turn the check off as client check shows, or add an HSM")
                 problem = replace(problem, remedy=replace(problem.remedy, suggestion=suggestion))
-        if dismissal := dismissal_if_untested(open_problem, facts):
-            problem = replace(problem, remedy=replace(problem.remedy, suggestion=dismissal))
         yield problem

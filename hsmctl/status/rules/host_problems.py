@@ -1,12 +1,12 @@
-"""Chooses the stored problems of client hosts that `status` reports, and says how each can end."""
+"""Chooses the stored problems of client hosts that `status` reports."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
-from hsmctl.base.fix import NO_FIX, Fix
+from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.host_tests import (
     FAILED_CHECK,
     every_hsm_test,
@@ -14,9 +14,9 @@ from hsmctl.cluster.rules.host_tests import (
     keeps_from_connecting,
     needs_hsms,
 )
-from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, UNTESTED, Topic, cut_off_id
+from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, Topic, cut_off_id
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
-from hsmctl.state.rules.ownership import OTHER_MACHINES, is_of_retired_host
+from hsmctl.state.rules.ownership import is_of_retired_host
 from hsmctl.status.rules.facts import Facts
 
 
@@ -90,40 +90,3 @@ def check_fix(facts: Facts, client: str) -> Fix:
     """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
     hosts = () if facts.has_hosts_beside(client) else (client,)
     return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
-
-
-def dismissal_if_untested(problem: OpenProblem, facts: Facts) -> Fix:
-    """Return the way out of a problem that this machine's check of the host cannot test, or has not for a day."""
-    stored = problem.finding
-    for note in facts.observations:
-        untested_ids = note.details.get(UNTESTED + stored.name)
-        is_later = note.position > problem.found_in.position
-        if is_later and isinstance(untested_ids, list) and stored.problem_id in untested_ids:
-            says = f"the last check of {stored.name} could not test this; if it is mended, dismiss the problem"
-            return Fix(says=says, command=dismissal(facts, stored.name))
-    if problem.standing is ProblemStanding.OLD:
-        says = f"check it again; if {stored.name} is gone for good, run " + dismissal(facts, stored.name) + " instead"
-        return Fix(says=says, command=check_fix(facts, stored.name).command)
-    return NO_FIX
-
-
-def step_for_unknown_host(host: str, facts: Facts) -> Fix:
-    """Return the step for a host that this context lacks. A person decides, because a colleague's may still have it."""
-    problems = [problem for problem in facts.open_problems if problem.finding.name == host]
-    if machine := next((problem.finding.machine for problem in problems if problem.finding.machine), ""):
-        says = f"check the client on {machine} itself; unless it is found again, this ends after a day"
-        return Fix(says=f"{says}. If that machine is gone, dismiss it", command=dismissal(facts, OTHER_MACHINES))
-    is_watched_elsewhere = any(
-        problem.finding.context and problem.standing is not ProblemStanding.OLD for problem in problems
-    )
-    if not facts.clients and is_watched_elsewhere:
-        check = Command("client check", host, cluster=facts.cluster.cluster_id)
-        return Fix(says=f"this context has no client hosts; check {host} from a machine that has it", command=check)
-    dismiss = Command("sync dismiss", host, cluster=facts.cluster.cluster_id, options={"--reason": "retired"})
-    says = f"this context has no client {host}; if that host is gone for good, dismiss its problems"
-    return Fix(says=says, command=dismiss)
-
-
-def dismissal(facts: Facts, name: str) -> Command:
-    """Return the command that ends the problems with this name, for a reason that only the operator knows."""
-    return Command("sync dismiss", name, cluster=facts.cluster.cluster_id, options={"--reason": Blank("REASON")})

@@ -11,7 +11,7 @@ same while it lasts, so that two sources which report one fault give one line.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
@@ -24,6 +24,7 @@ from hsmctl.base.scale import NagiosState, Scale
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.state.rules.open_problems import OpenProblem
     from hsmctl.sync.rules.advice.repair_checklist import Repair
     from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, SyncFinding
 
@@ -219,6 +220,8 @@ class Problem:
     path: PathFault = PathFault()
     sync_finding: SyncFinding | None = None
     """The finding of a sync check from which it was made."""
+    stored: OpenProblem | None = field(default=None, compare=False)
+    """The stored problem that it reports, if a later test can end that."""
     error: HsmctlError | None = None
     """Why something could not be read."""
 

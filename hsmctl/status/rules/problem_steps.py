@@ -13,12 +13,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.fix import NO_FIX
+from hsmctl.base.command import join_text
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.cluster.rules.intended_size import IntendedSize
-from hsmctl.host.rules.probe import LOCAL
-from hsmctl.state.rules.ownership import password_name
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.host_problems import dismissal, step_for_unknown_host
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.next_steps import (
     Steps,
@@ -31,6 +29,7 @@ from hsmctl.sync.rules.advice.next_steps import (
     with_next_steps,
     with_resumption,
 )
+from hsmctl.sync.rules.advice.problem_end import ContextReach, ProblemEnd
 from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps, repair_of_finding, repair_of_hsm
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction, password_step
@@ -52,11 +51,9 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
             finding = next(findings)
             repair = repair_of_finding(finding, situation) if len(advised_problems) < MOST_DETAILED else None
             advised_problems.append(_with_steps(replace(problem, sync_finding=finding), finding.steps, repair))
-        elif _is_about_unknown_host(problem, facts):
-            suggestion = step_for_unknown_host(problem.client, facts)
-            advised_problems.append(replace(problem, remedy=Remedy(suggestion=suggestion)))
         else:
             advised_problems.append(_with_hsm_steps(problem, situation, facts))
+    advised_problems = [_with_end(problem, facts) for problem in advised_problems]
     key_steps = [problem.remedy.steps for problem in advised_problems if _needs_hold(problem)]
     return [
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
@@ -78,11 +75,6 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     if problem.cause is not Cause.LOGIN_REFUSED or finding is None or len(finding.steps) < 2:
         return problem
     first_step, *_, check = finding.steps
-    if finding.listed_by in facts.other_passwords:
-        says = "This context does not read the refused password. Correct it, and check from a machine that does."
-        says += " If that is not possible, or nothing uses it any more, dismiss the problem."
-        dismiss = NextStep(StepAction.REPAIR, "", says, dismissal(facts, password_name(finding.listed_by)))
-        return replace(problem, sync_finding=replace(finding, steps=(dismiss,)))
     if first_step.command == reset_command(finding.listed_by):  # the password may be right
         return problem
     stored_password = facts.refused_passwords.get(finding.listed_by)
@@ -97,9 +89,29 @@ def _with_password_step(problem: Problem, facts: Facts) -> Problem:
     return replace(problem, sync_finding=finding)
 
 
-def _is_about_unknown_host(problem: Problem, facts: Facts) -> bool:
-    """Return whether a problem is about a host that this cluster's settings lack, so that it cannot be fixed here."""
-    return problem.cause in (Cause.CLIENT_SETUP, Cause.PROBE_FAILED) and problem.client not in {*facts.clients, LOCAL}
+def _with_end(problem: Problem, facts: Facts) -> Problem:
+    """Add the end of a stored problem. A dismissal is a person's decision, so it never becomes the `fix`."""
+    if problem.stored is None or problem.severity in (StatusSeverity.OK, StatusSeverity.PENDING):
+        return problem
+    reach = ContextReach(clients=facts.clients, client_hosts=facts.client_hosts, other_passwords=facts.other_passwords)
+    end = ProblemEnd(problem.stored, facts.situation, reach)
+    remedy = problem.remedy
+    own_steps = remedy.steps
+    if not own_steps and problem.next_step.command != end.test.command:
+        own_steps = (NextStep(StepAction.REPAIR, "", problem.next_step.says, problem.next_step.command, due=True),)
+    steps = end.added_to(own_steps)
+    if steps == own_steps:
+        return problem
+    if end.is_tested_elsewhere:
+        remedy = Remedy(suggestion=Fix(says=steps[0].says.removesuffix("."), command=steps[0].command))
+    elif not remedy.steps:  # a page shows only this
+        dismissal = steps[-1]
+        says = join_text(" ", (dismissal.says.removesuffix(".") + ", run", dismissal.command, "instead"))
+        remedy = replace(remedy, suggestion=Fix(says=says, command=steps[0].command))
+    if remedy.repair and not remedy.repair.title:
+        remedy = replace(remedy, repair=checklist_of_steps(steps))
+    finding = problem.sync_finding and replace(problem.sync_finding, steps=steps)
+    return replace(problem, remedy=replace(remedy, steps=steps), sync_finding=finding)
 
 
 def _needs_hold(problem: Problem) -> bool:

@@ -21,6 +21,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.status.rules.sync_findings import LAST_CHECK
 from hsmctl.sync.rules.advice.next_steps import ATTACH_EVIDENCE
+from hsmctl.sync.rules.advice.problem_end import is_dismissal
 from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
 from hsmctl.token.rules.login_advice import reset_command
 
@@ -108,9 +109,9 @@ def _advice(problem: Problem, cluster_id: str | None) -> str:
     advised only for a password that the exporter does not read.
     """
     if problem.cause is Cause.LOGIN_REFUSED:
-        for own_step in problem.remedy.steps:
-            if any(command.verb == "sync dismiss" for command in commands_in(own_step.command)):
-                return join_text(": ", (own_step.says.removesuffix("."), own_step.command))
+        first_step = next(iter(problem.remedy.steps), None)
+        if first_step and is_dismissal(first_step):
+            return join_text(": ", (first_step.says.removesuffix("."), first_step.command))
         user = problem.sync_finding.listed_by if problem.sync_finding else ""
         return "give the exporter the current password; if it has that already, allow a retry: " + reset_command(user)
     step = problem.next_step

@@ -37,7 +37,7 @@ from hsmctl.state.rules.ownership import is_excused
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts
-from hsmctl.status.rules.host_problems import check_fix, dismissal_if_untested, host_problems
+from hsmctl.status.rules.host_problems import check_fix, host_problems
 from hsmctl.status.rules.lost_key_findings import judge_lost_keys
 from hsmctl.status.rules.password_findings import partial_password_problem
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
@@ -379,21 +379,22 @@ def judge_open_problems(facts: Facts) -> Iterator[Problem]:
         elif (finding.identity, finding.cause) not in reported_identities:
             reported_identities.add((finding.identity, finding.cause))
             if finding.cause == COPYING:
-                yield from _judge_earlier_copy(finding, facts, problem.found_in.at)
+                yield from _judge_earlier_copy(finding, problem, facts)
             else:
-                yield _convert_finding(finding, problem.found_in.at)
+                yield replace(_convert_finding(finding, problem.found_in.at), stored=problem)
     if differing := [problem for problem in keys_without_details if not problem.finding.is_new]:
         names = [shortened(problem.finding.name) for problem in differing]
         says = f"{pluralize(len(names), 'more problem')} with keys: {list_names(names)}"
-        yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None)
+        yield replace(_convert_sentence(differing[0], facts), says=says, discriminator=None, stored=None)
 
 
-def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -> Iterator[Problem]:
+def _judge_earlier_copy(finding: SyncFinding, stored: OpenProblem, facts: Facts) -> Iterator[Problem]:
     """Report a key that an earlier check saw while it was being copied to the other HSMs.
 
     It is pending for `SETTLED` (15 minutes). After that its arrival is unknown. It is not reported at all if later
     counts agree, or if the cluster is parked, which means kept without HSMs on purpose.
     """
+    seen_at = stored.found_in.at
     if isinstance(facts.coverage, Ok) and _are_equal_after(facts, facts.coverage.value, seen_at):
         return
     if facts.parking:
@@ -408,6 +409,7 @@ def _judge_earlier_copy(finding: SyncFinding, facts: Facts, seen_at: datetime) -
         cause=Cause.NOT_SEEN,
         brief="not checked",
         says=f"Key {shortened(finding.name)} was new and not yet on every HSM at the last check",
+        stored=stored,
     )
 
 
@@ -432,6 +434,7 @@ def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         discriminator=stored.problem_id,
         as_of=seen_at,
         says_age=True,
+        stored=open_problem,
         remedy=Remedy(fix=Fix(command=Command("sync check", cluster=cluster_id))),
     )
     if stored.is_new and facts.at - seen_at < SETTLED:
@@ -443,5 +446,5 @@ def _convert_sentence(open_problem: OpenProblem, facts: Facts) -> Problem:
         problem = replace(problem, severity=StatusSeverity.UNKNOWN, cause=Cause.NOT_SEEN)
     if stored.subject.topic is not Topic.CLIENT:
         return problem
-    remedy = Remedy(fix=check_fix(facts, stored.name), suggestion=dismissal_if_untested(open_problem, facts))
+    remedy = Remedy(fix=check_fix(facts, stored.name))
     return replace(problem, cause=Cause.CLIENT_SETUP, client=stored.name, remedy=remedy)

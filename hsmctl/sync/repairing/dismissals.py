@@ -26,10 +26,10 @@ from hsmctl.state.rules.certificates import (
     acceptance,
     certificate_readings,
 )
+from hsmctl.state.rules.dismissal_names import dismissal_names
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
-from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding, Topic
+from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding
 from hsmctl.state.rules.open_problems import open_problems, unclosed_problems
-from hsmctl.state.rules.ownership import OTHER_MACHINES, password_name
 from hsmctl.sync.removing.holds import check_reason
 
 
@@ -58,7 +58,7 @@ class Dismissals(Service):
         memory = recall(self.connection.history, cluster_id, now)
         findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
         findings += self._inherited_findings(cluster, memory.observations)
-        dismissed = [finding for finding in findings if name in _dismissal_names(finding)]
+        dismissed = [finding for finding in findings if name in dismissal_names(finding)]
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
         readings = certificate_readings(memory.observations)
         certificates = self._dismissible_certificates(readings.values(), name, by_label=not dismissed)
@@ -71,7 +71,7 @@ class Dismissals(Service):
             expiring = (
                 certificate for certificate in list_certificates(readings.values(), now) if certificate.needs_renewal
             )
-            open_names = {short_label(_dismissal_names(finding)[0]) for finding in findings}
+            open_names = {short_label(dismissal_names(finding)[0]) for finding in findings}
             open_names.update(
                 short_label(certificate.name) for certificate in expiring if certificate.kind is CertificateKind.STORED
             )
@@ -124,18 +124,3 @@ class Dismissals(Service):
             elif certificate.is_in_use and certificate.host and name == certificate.host and name not in present_hosts:
                 named.append(certificate)
         return named
-
-
-def _dismissal_names(finding: StoredFinding) -> list[str]:
-    """Return the names by which the operator can dismiss a finding; the first is the one to show."""
-    if is_lost_key(finding):
-        return [finding.name, finding.cause]
-    if finding.machine:
-        return [finding.name, OTHER_MACHINES]
-    if finding.subject.topic is Topic.LOGIN:
-        return [finding.subject.name, password_name(finding.subject.name)]
-    if finding.subject.topic is Topic.CHECK or not finding.name:
-        return [Topic.CHECK]
-    if finding.key and finding.key.reference:
-        return [finding.name, finding.key.reference]
-    return [finding.name]

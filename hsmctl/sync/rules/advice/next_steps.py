@@ -37,6 +37,7 @@ from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
 from hsmctl.state.rules.observation import RECENT
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver
+from hsmctl.sync.rules.advice.problem_end import ProblemEnd
 from hsmctl.sync.rules.advice.situation import Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
@@ -141,13 +142,12 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     if isinstance(finding.repair, Command) and finding.repair.verb == "net probe":
         return (unconnected_step(str(finding.repair.options["--client"]), finding.repair, situation),)
     finding_steps = finding.steps
-    if finding.cause == GONE and any(step.due for step in finding_steps):
-        return finding_steps
+    if finding.cause == GONE:
+        return _steps_for_loss(finding, situation)
     is_wrong = finding.severity in (SyncSeverity.DRIFT, SyncSeverity.ATTRIBUTES)
     if (
         finding.kind is EvidenceKind.KEY
         and is_wrong
-        and finding.cause != GONE
         and all(step.action is not StepAction.REPAIR for step in finding_steps)
     ):
         if finding.cause in (MISSING, LOST):
@@ -164,6 +164,14 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
         fix = Fix.from_hint(finding.repair)
         finding_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
     return _mark_due(*finding_steps or (_check_later_step(situation.now + SETTLED, situation),))
+
+
+def _steps_for_loss(finding: SyncFinding, situation: Situation) -> Steps:
+    """Return the steps for something that may be lost. A check reports that again, so it also prints its end."""
+    steps = finding.steps if any(step.due for step in finding.steps) else _mark_due(*finding.steps)
+    vanished = (problem for problem in situation.problems if problem.vanished_in)
+    problem = next((problem for problem in vanished if problem.finding.name == finding.name), None)
+    return ProblemEnd(problem, situation).added_to(steps) if problem else steps
 
 
 def _keep_locked_steps(user: str, situation: Situation) -> Steps:
@@ -548,7 +556,12 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
             "new cluster reaches another AZ; see hsmctl help recovery"
         )
         return NextStep(StepAction.REPLACE, "", says, due=True)
-    new_zones = tuple(sorted(cluster.subnets.keys() - used_zones))[: size.zones - len(used_zones)]
+    empty_zones = sorted(cluster.subnets.keys() - used_zones)
+    refusals = situation.zone_doubts.reasons
+    new_zones = tuple(zone for zone in empty_zones if zone not in refusals)[: size.zones - len(used_zones)]
+    if empty_zones and not new_zones:  # the hint of another refusal would buy an HSM that covers no further AZ
+        says = f"{refusals[empty_zones[0]]}. Add one when that AZ is back; if that takes long, ask AWS Support."
+        return NextStep(StepAction.WAIT, f"Wait for {empty_zones[0]}", says, due=True)
     command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": new_zones, **options})
     return NextStep(StepAction.REPAIR, addition_title(new_zones), "HSMs are billed by the hour.", command, due=True)
 
@@ -796,8 +809,8 @@ def _doubt_of_counts(hsms: Sequence[LeavingHsm]) -> str:
 
 def _cost_sentence(situation: Situation, hsm_count: int) -> str:
     if situation.price_per_hour is None:
-        return "Both are billed until you remove the old."
-    return f"It costs {hsm_count * situation.price_per_hour:.2f} USD more per hour until you remove the old."
+        return "Both are billed until you remove the old HSM."
+    return f"It costs {hsm_count * situation.price_per_hour:.2f} USD more per hour until you remove the old HSM."
 
 
 def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) -> NextStep:

@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import list_names, short_label
+from hsmctl.state.rules.dismissal_names import advised_name
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.sync.rules.evidence.cluster_evidence import (
@@ -273,9 +274,7 @@ def _vanished_finding(
         EvidenceLevel.LOGIN,
         listed_by=stored_finding.subject.name,
     )
-    name = stored_finding.name
-    if stored_finding.key and stored_finding.key.reference and (name.startswith("-") or not name.isprintable()):
-        name = stored_finding.key.reference
+    name = advised_name(stored_finding)
     dismiss = Command("sync dismiss", name, cluster=cluster_id, options={"--reason": "it is not needed"})
     advice = "Keep one from expiring, and restore it into a new cluster: hsmctl help recovery"
     steps = [
