@@ -86,7 +86,7 @@ class ProblemEnd:
         host = finding.name
         if not self.is_tested_elsewhere:
             return None
-        command = self._dismissal()
+        command: str = self._dismissal()
         if finding.machine:
             says = f"check the client on {finding.machine} itself; unless it is found again, this ends after a day."
             says += " If that machine is gone, dismiss it"
