@@ -57,7 +57,7 @@ from hsmctl.cluster.rules.hsm_steps import (
     with_final_size,
     with_old_addresses,
 )
-from hsmctl.cluster.rules.orders import HELD_FOR_KEYS, UnansweredOrder, has_last_order_failed, unanswered_orders
+from hsmctl.cluster.rules.orders import HELD_FOR_KEYS, UnansweredOrder, unanswered_orders, was_last_order_unanswered
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
 from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
@@ -392,7 +392,9 @@ class Hsms(Service):
             "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
             "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
         }
-        if has_last_order_failed(results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()):
+        if was_last_order_unanswered(
+            results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()
+        ):
             before[_FOLLOWS_FAILURE] = "yes"
         if self._is_held_for_keys(results["cluster_id"]):
             before[HELD_FOR_KEYS] = "yes"
@@ -412,12 +414,14 @@ class Hsms(Service):
         """Create an HSM, unless the zone already has the wanted number."""
         creation = HsmCreation.of(step.inputs)
         yield from self._await_earlier_orders(results["cluster_id"], creation.zone)
-        return (yield from self._order(creation, results, is_repeated=False))
+        return (yield from self._order(creation, results))
 
-    def _order(self, creation: HsmCreation, results: StepResults, *, is_repeated: bool) -> Wait[StepResults]:
+    def _order(
+        self, creation: HsmCreation, results: StepResults, *, was_refused: bool = False, was_throttled: bool = False
+    ) -> Wait[StepResults]:
         """Call CreateHsm, and once more if that has surely brought no HSM.
 
-        Only after that is the address from before parking given up, and then the zone.
+        A second refusal gives up the address from before parking, or else the zone.
         """
         cluster = self.account.cluster(results["cluster_id"])
         if creation.needed_for:
@@ -432,17 +436,21 @@ class Hsms(Service):
         except HsmctlError as error:
             zones = self.use(HsmZones)
             is_not_accepted = isinstance(error, Unreachable) and http_status(error) == HTTPStatus.BAD_REQUEST
-            if not is_repeated and (is_not_accepted or is_refused_as_sent(error)):
+            is_refused = is_refused_as_sent(error)
+            is_throttled = is_not_accepted and not is_refused
+            if (is_refused and not was_refused) or (is_throttled and not was_throttled):
                 self.clock.sleep(self.connection.poll_interval)
                 yield AfterPause(f"AWS refused the order ({error.why}); trying again")
-                return (yield from self._order(creation, results, is_repeated=True))
+                was_refused |= is_refused
+                was_throttled |= is_throttled
+                return (yield from self._order(creation, results, was_refused=was_refused, was_throttled=was_throttled))
             if creation.old_address and zones.refuses_place(error, cluster):
                 yield f"AWS refused {creation.old_address} ({error.why}); requesting any free address"
-                return (yield from self._order(replace(creation, old_address=None), results, is_repeated=True))
+                return (yield from self._order(replace(creation, old_address=None), results))
             if not creation.address:
                 zones.check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
-                return (yield from self._order(creation, results, is_repeated=False))
+                return (yield from self._order(creation, results))
             if is_not_accepted:
                 raise NotAccepted(error.what, error.why, error.hint) from error.__cause__
             raise

@@ -56,7 +56,7 @@ class HsmZones(Service):
 
         Args:
             before: The cluster as it was read before the request.
-            is_repeated: Whether an earlier step's order in that zone has failed too.
+            is_repeated: Whether the previous order in that zone was unanswered too.
         """
         zone = creation.zone
         is_unanswered = (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR

@@ -106,6 +106,29 @@ def test_a_second_refusal_gives_up_the_address_but_not_the_zone(code):
         assert zones(scene) == list(ZONES)
 
 
+def test_throttling_is_no_first_refusal():
+    with playing("plain") as scene:
+        old_addresses = park(scene)
+        scene.cloud.order_errors = ["ThrottlingException", SERVICE_ERROR]
+        scene.run(UNPARK)
+        assert addresses(scene) == old_addresses
+
+
+def test_the_order_without_an_address_is_repeated_too():
+    with playing("plain") as scene:
+        park(scene)
+        scene.cloud.order_errors = [INVALID_REQUEST, INVALID_REQUEST, SERVICE_ERROR]
+        assert scene.run(UNPARK).code == ExitCode.OK
+
+
+def test_a_full_quota_is_no_first_failure_of_a_zone():
+    with playing("plain") as scene:
+        scene.cloud.readings = {Reading.FULL_QUOTA}
+        scene.run(ADD)
+        scene.cloud.order_errors = [INTERNAL_FAILURE]
+        assert "failed again" not in scene.run(ADD).err
+
+
 def test_a_full_quota_gives_up_no_address():
     with playing("plain") as scene:
         old_addresses = park(scene)
@@ -118,8 +141,9 @@ def test_a_full_quota_gives_up_no_address():
 
 def test_a_failure_in_another_zone_does_not_count():
     with playing("plain") as scene:
-        scene.cloud.zone_errors = {ZONES[1]: SERVICE_ERROR, ZONES[0]: INTERNAL_FAILURE}
+        scene.cloud.zone_errors = dict.fromkeys(ZONES, INTERNAL_FAILURE)
         scene.run(f"hsm add orders --zone {ZONES[1]}")
+        abandon(scene)
         assert "failed again" not in scene.run(ADD).err
 
 

@@ -47,11 +47,11 @@ def unanswered_orders(cluster_id: str, operations: Iterable[Operation]) -> Itera
             yield UnansweredOrder(zone=StepHsm.of(record.step.inputs).zone, sent_by=sent_by, known_ids=known_ids)
 
 
-def has_last_order_failed(cluster_id: str, zone: str, operations: Iterable[Operation], now: datetime) -> bool:
-    """Return whether the cluster's last order in that zone has failed, and not long ago."""
+def was_last_order_unanswered(cluster_id: str, zone: str, operations: Iterable[Operation], now: datetime) -> bool:
+    """Return whether the cluster's last order in that zone was unanswered, and not long ago."""
     orders = (record for _, record in _orders(cluster_id, operations))
     records = [record for record in orders if StepHsm.of(record.step.inputs).zone == zone]
-    if not records or records[-1].state is StepState.DONE or records[-1].failed_at is None:
+    if not records or records[-1].state is not StepState.UNCERTAIN or records[-1].failed_at is None:
         return False
     return now - records[-1].failed_at <= FAILURE_COUNTS_FOR
 
