@@ -20,6 +20,7 @@ from hsmctl.sync.evidence.removal_counts import RemovalCountReader
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts
+from hsmctl.sync.rules.removing.healed_surplus import hidden_surplus_notes
 from hsmctl.sync.rules.removing.surplus import departed_surpluses, hsms_ahead, open_surpluses, surplus_observation
 
 
@@ -57,7 +58,8 @@ class ReportedRisks(Service):
     ) -> None:
         """Store what the decision has found for HSMs that it has each compared with all others, and these notes."""
         changes = [surplus_observation(hsms, self.clock.now())] if hsms else []
-        if changes := [*changes, *notes]:
+        found_ids = {finding.name for change in changes for finding in change.findings}
+        if changes := [*changes, *hidden_surplus_notes(hsms, found_ids), *notes]:
             remember(self.connection.history, cluster_id, Memory(observations=tuple(observations)), changes)
 
     @contextmanager

@@ -13,6 +13,7 @@ from support.model.last_copies import (
     gets_new_key,
     gets_new_user,
     is_checked,
+    is_planned,
     lacks,
     others_get_new_key,
     playing,
@@ -187,6 +188,12 @@ def is_unhealthy(scene):
 )
 def test_a_surplus_stays_unless_the_last_counts_of_the_working_hsm_are_equal(events):
     with playing(*HAS_SURPLUS, status, *events) as scene:
+        assert "A key may be lost" in status(scene)
+
+
+def test_totals_that_a_missing_key_has_made_equal_end_no_surplus():
+    events = (gets_new_key, lacks("kek-1"), waits(HOUR), is_checked, is_planned, is_replaced, is_checked)
+    with playing("key store", *events) as scene:
         assert "A key may be lost" in status(scene)
 
 

@@ -6,18 +6,22 @@ nothing: the others can have outgrown a failed HSM.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from hsmctl.aws.metrics import Sample, Samples
-from hsmctl.state.rules.observation import NEVER, Observation
-from hsmctl.state.rules.open_problems import OpenProblem
+from hsmctl.state.rules.observation import NEVER, Observation, Scope
+from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
 from hsmctl.state.rules.roster import Roster
+from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_counts import CountsOverTime, noted_counts
+from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 _PERIOD = timedelta(minutes=1)
 """A value is stamped with the beginning of its minute."""
+_HIDDEN = f"{LAST_COUNTS}beside a missing key:"
+"""Begins the name of a detail, which like last counts never expires."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,12 +36,38 @@ class LastValues:
     """As in `RemovalCounts`."""
 
 
+def hidden_surplus_notes(hsms: Iterable[LeavingHsm], found_ids: Collection[str]) -> Iterator[Observation]:
+    """Note each HSM that has a surplus while it may lack a listed key, so that its total can hide the surplus.
+
+    The problem of that key ends once the HSM has left, and then no longer says so.
+
+    Args:
+        found_ids: The HSMs whose surplus is about to be stored.
+    """
+    for hsm in hsms:
+        decision = hsm.decision
+        has_surplus = hsm.hsm_id in {*found_ids, *open_surpluses(decision.problems)}
+        findings = (problem.finding for problem in decision.problems)
+        is_key_missing = any(finding.key and finding.is_partial and not finding.is_new for finding in findings)
+        if has_surplus and is_key_missing and not _may_be_hidden(hsm.hsm_id, decision.observations):
+            yield Observation(at=decision.now, scope=Scope(), details={_HIDDEN + hsm.hsm_id: True})
+
+
+def _may_be_hidden(hsm_id: str, observations: Sequence[Observation]) -> bool:
+    return any(_HIDDEN + hsm_id in note.details for note in observations)
+
+
 def may_have_healed(surplus: OpenProblem, roster: Roster, observations: Sequence[Observation]) -> bool:
-    """Return False if the HSM was seen DEGRADED, or silent with a surplus. No metric tells when it failed."""
+    """Return False if equal counts would prove nothing.
+
+    No metric tells since when an HSM was DEGRADED or silent, or until when it lacked a listed key.
+    """
     hsm_id = surplus.finding.name
     seen = roster.find(hsm_id)
+    if (seen and seen.degraded_at) or _may_be_hidden(hsm_id, observations):
+        return False
     noted, _ = noted_counts(observations, hsm_id, NEVER)
-    return not (seen and seen.degraded_at) and not (noted.extra_keys or noted.extra_users or noted.is_at_risk)
+    return not (noted.extra_keys or noted.extra_users or noted.is_at_risk)
 
 
 def has_healed(surplus: OpenProblem, values: LastValues, problems: Sequence[OpenProblem]) -> bool:
