@@ -156,7 +156,7 @@ def test_an_hsm_that_must_keep_its_address_gets_no_other(tmp_path):
     world.plane.create_hsm = refuse
     with pytest.raises(Conflict):
         run(connection, connection.use(Hsms).plan_replace(three_and(LEAVING), LEAVING.hsm_id, {}, keep_ip=True))
-    assert requested == [LEAVING.address]
+    assert requested == [LEAVING.address] * 2
 
 
 def test_an_hsm_without_an_address_cannot_keep_it(tmp_path):
