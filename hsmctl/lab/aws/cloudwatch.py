@@ -58,7 +58,7 @@ class MetricMirror:
         if not self._sampler.is_regular:
             minute = last_minute.replace(tzinfo=UTC).timestamp()
             measurements = [earlier for earlier in measurements if earlier.minute < minute]
-            current = self._sampler.measure_all(minute)
+            current = self._with_departed(self._sampler.measure_all(minute), minute)
             before_failure = self._before_failure(current)
             if not before_failure:
                 self._last_idle_measurements = current
@@ -76,6 +76,12 @@ class MetricMirror:
         backend.put_metric_data(
             NAMESPACE, [datum for measurement in measurements for datum in self._metric_data(measurement)]
         )
+
+    def _with_departed(self, current: Sequence[MinuteSample], minute: float) -> list[MinuteSample]:
+        """Add this minute's values of the HSMs that have left since, because CloudWatch keeps those."""
+        present_ids = {sample.hsm_id for sample in current}
+        earlier = (sample for sample in self._last_idle_measurements if sample.minute == minute)
+        return [*current, *(sample for sample in earlier if sample.hsm_id not in present_ids)]
 
     def _before_failure(self, current: Sequence[MinuteSample]) -> list[MinuteSample]:
         """Return this minute's last measurements before an HSM failed, moved to the minute before; empty if none did.

@@ -261,6 +261,18 @@ def test_a_failed_hsm_does_not_fall_back_to_an_older_count(aws: EmulatedAws, min
         assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
 
 
+def test_the_last_counts_of_an_hsm_outlast_it(aws: EmulatedAws) -> None:
+    cloudwatch = aws.client("cloudwatch")
+    cluster_id = active(aws, aws.client())
+    hsm_id = cluster(aws.client(), cluster_id)["Hsms"][0]["HsmId"]
+    aws.metric_time = time.time()
+    counts = values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id)
+    assert counts
+    aws.client().delete_hsm(ClusterId=cluster_id, HsmId=hsm_id)
+    for _ in range(2):
+        assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
+
+
 def test_a_metric_with_values_of_several_minutes_is_listed_once(aws: EmulatedAws) -> None:
     active(aws, aws.client())
     for aws.metric_time in (time.time() - 60, time.time()):

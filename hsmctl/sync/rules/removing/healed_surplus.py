@@ -8,18 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from hsmctl.aws.metrics import Sample, Samples
 from hsmctl.state.rules.observation import NEVER, Observation, Scope
 from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
 from hsmctl.state.rules.roster import Roster
 from hsmctl.sync.rules.removing.decision import LeavingHsm
-from hsmctl.sync.rules.removing.last_counts import CountsOverTime, noted_counts
+from hsmctl.sync.rules.removing.last_counts import STAMP_LEAD, CountsOverTime, noted_counts
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
-_PERIOD = timedelta(minutes=1)
-"""A value is stamped with the beginning of its minute."""
 _HIDDEN = f"{LAST_COUNTS}beside a missing key:"
 """Begins the name of a detail, which like last counts never expires."""
 
@@ -78,7 +76,7 @@ def has_healed(surplus: OpenProblem, values: LastValues, problems: Sequence[Open
     # The last of the others that this machine knows may have left first.
     other_times = (sample.at for other_id in other_ids for sample in values.keys[other_id])
     compared_at = max((at for at in other_times if at <= worked_at), default=NEVER)
-    if values.are_merged or compared_at + _PERIOD <= surplus.found_in.at:
+    if values.are_merged or compared_at + STAMP_LEAD <= surplus.found_in.at:
         return False
     keys = CountsOverTime(hsm_id, other_ids, _until(values.keys, compared_at))
     users = CountsOverTime(hsm_id, other_ids, _until(values.free_users, compared_at))

@@ -23,7 +23,7 @@ from hsmctl.state.rules.open_problems import LAST_COUNTS, OpenProblem
 from hsmctl.sync.rules.removing.unlisted_counts import UnlistedCounts, compare_unlisted
 
 _MINUTE = timedelta(minutes=1)
-_STAMP_LEAD = timedelta(minutes=3)
+STAMP_LEAD = timedelta(minutes=3)
 """How long before a change the period can begin whose count first shows it, with the difference of clocks."""
 _COPY_LAG = timedelta(minutes=2)
 """For how long a new key can show in one HSM's counts before it shows in the others'."""
@@ -49,7 +49,7 @@ class CountsOverTime:
 
     def deletions_counted_by(self, moment: datetime) -> int:
         """Return how many of those deletions its last count can have shown at that time."""
-        return sum(at <= min(moment, self.last_at + _STAMP_LEAD) for at in self.deletions)
+        return sum(at <= min(moment, self.last_at + STAMP_LEAD) for at in self.deletions)
 
     @property
     def last_at(self) -> datetime:
@@ -142,7 +142,7 @@ class CountsOverTime:
             values = raised[hsm_id]
             drops = (new.at for old, new in pairwise(values) if new.value < old.value)
             latest = deleted_at + _MINUTE
-            start = max((at for at in drops if deleted_at - _STAMP_LEAD <= at <= latest), default=latest)
+            start = max((at for at in drops if deleted_at - STAMP_LEAD <= at <= latest), default=latest)
             raised[hsm_id] = [replace(sample, value=sample.value + (sample.at >= start)) for sample in values]
         return raised
 
