@@ -136,7 +136,13 @@ def test_a_check_that_passes_despite_a_visible_fault_reassures(judge):
 )
 def test_an_alarm_that_names_no_lasting_fault_does_not_end(judge, fault_lasts, text):
     judge.fault_lasts = fault_lasts
-    assert judge.ending_of(replace(FAILS, out=text), last_check="") is Ending.STUCK
+    assert judge.ending_of(replace(FAILS, out=text)) is Ending.STUCK
+
+
+def test_advice_that_hsmctl_refuses_itself_does_not_end(judge):
+    judge.fault_lasts = True
+    status = replace(FAILS, out="not the cluster's")
+    assert judge.ending_of(status, refusals=["hsmctl: the cluster would span only 1 AZ"]) is Ending.STUCK
 
 
 def test_an_hsm_too_many_does_not_end(judge):

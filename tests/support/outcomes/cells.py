@@ -37,7 +37,6 @@ REPORTED_CELLS = (
     Cell("no client certificate", DURING, "park", "1 HSM"),
     Cell("no client certificate", DURING, "replace", "key store"),
     Cell("one service error", DURING, "unpark", "1 HSM"),
-    Cell("one service error", DURING, "unpark", "2 AZs"),
 )
 """Those in which a fault of hsmctl has needed just that shape."""
 
@@ -76,7 +75,7 @@ def play(cell):
         if cell.command in (STATUS, CHECK):
             judge.judge_monitor(ran, fault.is_seen_by_status if cell.command == STATUS else fault.is_seen_by_check)
         last_status = follower.follow()
-        ending = judge.ending_of(last_status, follower.last_check)
+        ending = judge.ending_of(last_status, follower.last_check, follower.refusals_of_advice(last_status))
         bought_count = site.bought_count - earlier_count
         judge.judge_purchases(bought_count, faulty_count)
         parts = [ending, *["dismissed"] * follower.has_dismissed, *["key lost"] * bool(judge.lost_names)]

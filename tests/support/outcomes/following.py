@@ -48,6 +48,7 @@ class Follower:
         self.last_check = ""
         """What the last sync check has printed, to which `status` may point for the cure."""
         self._results = defaultdict(list)
+        self._last_errors = defaultdict(str)
 
     def run_job(self):
         self.last_try = self._run(self._job_line)
@@ -84,16 +85,22 @@ class Follower:
                 self._job_line += f" --allow-{override} accepted"
         return not self._is_exhausted(self._job_line)
 
+    def refusals_of_advice(self, status):
+        """Return the last error of each change that `status` advises although it has failed."""
+        return [self._last_errors[line] for line in self._steps(status) if _CHANGE.match(line) and status.code]
+
     def _new_step(self, ran):
-        """Return the first printed command that may still help. A dismissal comes last, and only if it is right."""
+        return next((line for line in self._steps(ran) if not self._is_exhausted(line)), None)
+
+    def _steps(self, ran):
+        """Return the printed commands that the operator would run. A dismissal comes last, and only if it is right."""
         hint = ran.err[ran.err.rfind("hsmctl: ") :] if "hsmctl: " in ran.err else ""
         lines = [_OWN_OPTIONS.sub("", line).strip() for line in _STEP.findall(hint or _PASSED_OVER.sub("", ran.out))]
         lines = [re.sub(r" (REASON|TEXT)\b", " accepted", line) for line in lines]
         lines = [line for line in lines if _IN_THE_MODEL.match(line) and not _LEFT_TO_A_PERSON.search(line)]
         if self._judge.fault_lasts or self._judge.lost_names:
             lines = [line for line in lines if not line.startswith("sync dismiss")]
-        lines.sort(key=lambda line: line.startswith(("sync dismiss", "operation abandon")))
-        return next((line for line in lines if not self._is_exhausted(line)), None)
+        return sorted(lines, key=lambda line: line.startswith(("sync dismiss", "operation abandon")))
 
     def _is_exhausted(self, line):
         """A step gets one retry after the same result."""
@@ -105,6 +112,7 @@ class Follower:
         confirmed = f"{line} --confirm {site.cluster.cluster_id[-6:]}" if _CONFIRMED.match(line) else line
         ran = self._judge.watch(line, partial(site.run, confirmed), is_change=bool(_CHANGE.match(line)))
         error = ran.err[ran.err.rfind("hsmctl: ") :].partition("\n")[0] if ran.code else ""
+        self._last_errors[line] = error
         is_check = line.startswith(("sync check", "client", "hsm wait"))  # worth repeating with other HSMs
         self._results[line].append((ran.code, _VARYING.sub("", error), is_check and tuple(site.cluster.hsms)))
         if line.startswith("sync check"):

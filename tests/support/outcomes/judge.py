@@ -9,6 +9,7 @@ from support.model.timeline import MINUTE
 
 _LOSS = re.compile(r"(may be lost|is lost|--allow-last-copy).{0,30}")
 _KEY_STORE_LOSS = "delete the key store"
+_REFUSED_BY_AWS = re.compile(r"cloudhsm:CreateHsm|AWS refuses|HSM creation failed")
 _SHOWN_WITHIN = 15 * MINUTE
 """By then CloudWatch shows that a cluster is whole again."""
 
@@ -77,10 +78,17 @@ class CellJudge:
         if self.fault_lasts and is_seen(self._site.shape) and ran.code == 0:
             self.broken.setdefault(Rule.REASSURES, "a check that can see the fault passes")
 
-    def ending_of(self, status, last_check):
-        """Return how following has ended, if `status` has no step left that could help."""
+    def ending_of(self, status, last_check="", refusals=()):
+        """Return how following has ended, if `status` has no step left that could help.
+
+        `refusals` are the errors of the changes that it still advises. Only AWS may refuse those.
+        """
         if status.code == 0:
             return Ending.GREEN
+        for refusal in refusals:
+            if not _REFUSED_BY_AWS.search(refusal):
+                self.broken.setdefault(Rule.ENDS, f"the advised change ends with {refusal!r}")
+                return Ending.STUCK
         printed = status.out + status.err + last_check
         if self.fault_lasts and self._fault.says and re.search(self._fault.says, printed):
             return Ending.CURE
