@@ -9,7 +9,7 @@ from support.model.timeline import MINUTE
 
 _LOSS = re.compile(r"(may be lost|is lost|--allow-last-copy).{0,30}")
 _KEY_STORE_LOSS = "delete the key store"
-_REFUSED_BY_AWS = re.compile(r"cloudhsm:CreateHsm|AWS refuses|HSM creation failed")
+_REFUSED_BY_AWS = re.compile(r"cloudhsm:CreateHsm|AWS refuses|HSM creation failed|not authorized")
 _SHOWN_WITHIN = 15 * MINUTE
 """By then CloudWatch shows that a cluster is whole again."""
 
