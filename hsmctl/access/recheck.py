@@ -17,8 +17,7 @@ from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
-from hsmctl.host.rules.probe import probe_targets
-from hsmctl.net.probe import NetProbes
+from hsmctl.net.host_probes import HostProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import StoredFinding, Topic
 from hsmctl.state.rules.open_problems import unclosed_problems
@@ -122,9 +121,7 @@ class Rechecks(Service):
         """Repeat the network probe from the clients whose last probe failed."""
         clients = sorted({finding.name for finding in findings if finding.subject.topic is Topic.PROBE})
         deadline = end_of_limit(self.clock)
-        list(
-            self.use(NetProbes).probe(clients, probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id)
-        )
+        list(self.use(HostProbes).probe(cluster, clients, deadline=deadline))
 
     def _check_clients(self, cluster: Cluster, findings: Sequence[StoredFinding]) -> None:
         """Check the client hosts that have a problem."""

@@ -26,8 +26,7 @@ from hsmctl.base.text_format import age
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import ClientAspect
-from hsmctl.host.rules.probe import PORTS, probe_targets
-from hsmctl.net.probe import NetProbes
+from hsmctl.net.host_probes import HostProbes
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.fix import fix_action
@@ -431,8 +430,7 @@ class ClientsScreen(BaseScreen):
 def _probe(connection: Connection, host: str, cluster: Cluster) -> None:
     """Test a host's connections, on a thread; the results are stored."""
     deadline = end_of_limit(connection.clock)
-    targets = probe_targets(cluster, PORTS[:1])
-    list(connection.use(NetProbes).probe([host], targets, deadline=deadline, cluster_id=cluster.cluster_id))
+    list(connection.use(HostProbes).probe(cluster, [host], deadline=deadline))
 
 
 def _name_cell(row: ClientRow) -> Spans:

@@ -6,7 +6,7 @@ file opens no connections. A target can only be a port of an HSM, so the probe c
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import ip_address
@@ -101,7 +101,7 @@ class ProbeTarget:
         Raises:
             UsageError: the address is not an IP address, or the port is not an HSM port.
         """
-        if not _is_address(self.address):
+        if not address_family(self.address):
             raise UsageError(
                 self.hsm_id, f"{self.address!r} is not an IP address", Command("hsm list", cluster=SAME_CLUSTER)
             )
@@ -113,13 +113,12 @@ class ProbeTarget:
             )
 
 
-def _is_address(text: str) -> bool:
-    """Return whether the text is an IP address without an IPv6 zone, in which Python would accept any text."""
+def address_family(text: str) -> int | None:
+    """Return the IP version of an address; None for other text, and for an IPv6 zone, which may hold any text."""
     try:
-        ip_address(text)
+        return None if "%" in text else ip_address(text).version
     except ValueError:
-        return False
-    return "%" not in text
+        return None
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -175,8 +174,10 @@ def percentile(values: Iterable[float], share: float) -> float | None:
     return None
 
 
-def probe_targets(cluster: Cluster, ports: Sequence[int] = PORTS[:1]) -> tuple[ProbeTarget, ...]:
-    """Every port of every HSM that has an address, IPv4 and IPv6.
+def probe_targets(
+    cluster: Cluster, ports: Sequence[int] = PORTS[:1], families: Collection[int] = (4, 6)
+) -> tuple[ProbeTarget, ...]:
+    """Every port of every HSM that has an address. `families` chooses among the addresses of an HSM that has two.
 
     Raises:
         UsageError: a port is not an HSM port.
@@ -185,7 +186,7 @@ def probe_targets(cluster: Cluster, ports: Sequence[int] = PORTS[:1]) -> tuple[P
         ProbeTarget(hsm.hsm_id, address, port)
         for hsm in cluster.hsms
         if hsm.state not in (HsmState.CREATE_IN_PROGRESS, HsmState.DELETE_IN_PROGRESS, HsmState.DELETED)
-        for address in (hsm.address, hsm.address6)
-        if address
+        for family, address in ((4, hsm.address), (6, hsm.address6))
+        if address and (family in families or not (hsm.address and hsm.address6))
         for port in ports
     )

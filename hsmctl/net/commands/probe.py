@@ -46,6 +46,7 @@ from hsmctl.net.commands.matrix_output import worst_verdict
 from hsmctl.net.commands.monitoring_line import monitoring_line
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.explain import explain, load
+from hsmctl.net.host_probes import HostProbes
 from hsmctl.net.probe import NetProbes
 from hsmctl.net.rules.acl import port_text, union
 from hsmctl.net.rules.finding import WORST_FIRST, NetVerdict, PairResult, summary
@@ -333,16 +334,15 @@ def probe(
         # Leave out the hosts that are configured for another cluster, unless no client would remain.
         hosts_of_other_clusters = session.connection.use(ExpectedClients).hosts_of_other_clusters(probed_cluster)
         clients = tuple(client for client in clients if client not in hosts_of_other_clusters) or clients
-    targets = probe_targets(probed_cluster, net_options.ports or ())
-    if not targets:
+    if not probe_targets(probed_cluster, net_options.ports or ()):
         raise Conflict("nothing to probe", "no HSM has an address", Command("hsm list", cluster=SAME_CLUSTER))
     # Even if AWS has used up the time limit, the probes get one second, or the whole limit if that is less.
     seconds = max(min(current_limit().seconds, 1.0), seconds_left())
     rows = _probe_all(
         session,
-        probed_cluster.cluster_id,
+        probed_cluster,
         clients,
-        targets,
+        net_options.ports or (),
         static_pairs,
         method=ProbeMethod(method),
         seconds=seconds,
@@ -453,15 +453,15 @@ def _index_by_client_name(session: Session, pairs: Sequence[PairResult]) -> Mapp
 
 def _probe_all(
     session: Session,
-    cluster_id: str,
+    cluster: Cluster,
     clients: Sequence[str],
-    targets: Sequence[ProbeTarget],
+    ports: Sequence[int],
     static: Mapping[_PairKey, PairResult],
     *,
     method: ProbeMethod,
     seconds: float,
 ) -> tuple[ProbeRow, ...]:
-    """Probe every target from every client; on a terminal, each result is shown when it arrives.
+    """Probe every HSM from every client; on a terminal, each result is shown when it arrives.
 
     Args:
         static: The results of `net explain` to compare with, by client name, HSM, port and IP version.
@@ -470,16 +470,15 @@ def _probe_all(
     connection = session.connection
     deadline = connection.clock.monotonic() + seconds
     rows: dict[ProbePair, ProbeRow] = {}
-    outcomes = connection.use(NetProbes).probe(
-        clients, targets, deadline=deadline, method=method, cluster_id=cluster_id
-    )
+    outcomes = connection.use(HostProbes).probe(cluster, clients, ports, deadline=deadline, method=method)
     for pair, outcome in outcomes:
         target = pair.target
         static_pair = static.get((pair.client, target.hsm_id, target.port, _family(target)))
         rows[pair] = _probe_row(pair, outcome, static_pair, method)
         if session.out.interactive:
             session.out.say(f"{probe_mark(rows[pair]).glyph} {pair}: {answer_words(rows[pair])}")
-    return tuple(rows[ProbePair(client, target)] for client in clients for target in targets)
+    pairs = (ProbePair(client, target) for client in clients for target in probe_targets(cluster, ports))
+    return tuple(rows[pair] for pair in pairs if pair in rows)
 
 
 def _family(target: ProbeTarget) -> int:

@@ -30,8 +30,7 @@ from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.text_format import join_first_names, list_names, shorten
 from hsmctl.base.time_limit import end_of_limit
-from hsmctl.host.rules.probe import probe_targets
-from hsmctl.net.probe import NetProbes
+from hsmctl.net.host_probes import HostProbes
 from hsmctl.net.rules.finding import NetFinding, NetVerdict, PairResult
 from hsmctl.net.rules.past_probe import PastProbe
 from hsmctl.screens.frame.cluster_screen import ClusterBaseScreen
@@ -457,16 +456,13 @@ class NetScreen(ClusterBaseScreen):
         # A client is `remote` if it is another machine on which hsmctl can run programs.
         if untested := [entry.name for entry in entries if not entry.remote]:
             self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
-        targets = probe_targets(cluster, (2223,))
         answers: Answers = {}
         self._reachability = replace(self._reachability, answers=answers)
         self._probe_epoch = self.session.epoch
         self._show_activity("testing")
         try:
             until = end_of_limit(connection.clock)
-            async for batch in stream(
-                lambda: connection.use(NetProbes).probe(clients, targets, deadline=until, cluster_id=cluster.cluster_id)
-            ):
+            async for batch in stream(lambda: connection.use(HostProbes).probe(cluster, clients, deadline=until)):
                 for pair, outcome in batch:
                     answer = outcome.error if isinstance(outcome, Failed) else outcome.value
                     answers = {**answers, (pair.client, pair.target.hsm_id): answer}
