@@ -102,6 +102,7 @@ def open_hosts(connection: Connection) -> HostConnections:
         IDLE_SECONDS,
         profile=connection.context.profile,
         region=connection.context.region,
+        state_folder=connection.settings.state_folder,
     )
 
 

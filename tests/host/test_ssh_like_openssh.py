@@ -66,7 +66,7 @@ def openssh_logs_in(config: Path) -> bool:
     return subprocess.run(["ssh", "-F", config, "-oBatchMode=yes", "app1", "true"], capture_output=True).returncode == 0
 
 
-def way_of_login(config: Path, **context: str) -> type | None:
+def way_of_login(config: Path, **context) -> type | None:
     """Return the class of the host that hsmctl gets; None if the login is refused."""
     hosts = HostConnections({"app1": SshAddress(host="app1")}, config, **context)
     try:
@@ -101,6 +101,42 @@ def test_openssh_takes_over_where_only_it_can_log_in(server, tmp_path):
         config = write_config(tmp_path, server, tmp_path / "absent", f"IdentityAgent {socket}")
         assert openssh_logs_in(config)
         assert way_of_login(config) is ExecHost
+
+
+@pytest.fixture
+def only_openssh(server, tmp_path):
+    """A configuration with which OpenSSH has once taken over."""
+    wrong_keys = [make_key(tmp_path / f"wrong{number}") for number in range(5)]
+    with agent(tmp_path, *wrong_keys, server.folder / "ed25519") as socket:
+        config = write_config(tmp_path, server, tmp_path / "absent", f"IdentityAgent {socket}")
+        assert way_of_login(config, state_folder=tmp_path) is ExecHost
+        yield config
+
+
+def test_the_next_command_begins_with_openssh(only_openssh, server, tmp_path):
+    write_config(tmp_path, server, server.folder / "ed25519")  # the built-in client would succeed if it were tried
+    assert way_of_login(only_openssh, state_folder=tmp_path) is ExecHost
+
+
+def test_after_a_week_the_built_in_client_is_tried_again(only_openssh, server, tmp_path):
+    write_config(tmp_path, server, server.folder / "ed25519")
+    (note,) = (tmp_path / "open-ssh").iterdir()
+    os.utime(note, (0, time.time() - 8 * 24 * 3600))
+    assert way_of_login(only_openssh, state_folder=tmp_path) is SshHost
+    assert not note.exists()
+
+
+def test_openssh_is_forgotten_when_it_is_refused_too(only_openssh, server, tmp_path):
+    write_config(tmp_path, server, tmp_path / "wrong0", "IdentityAgent none")
+    assert way_of_login(only_openssh, state_folder=tmp_path) is None
+    assert not any((tmp_path / "open-ssh").iterdir())
+
+
+def test_openssh_is_remembered_while_the_host_is_down(only_openssh, server, tmp_path):
+    only_openssh.write_text(only_openssh.read_text().replace(f"Port {server.port}", "Port 1"))
+    with pytest.raises(Unreachable, match="refused"):
+        way_of_login(only_openssh, state_folder=tmp_path)
+    assert any((tmp_path / "open-ssh").iterdir())
 
 
 @pytest.mark.parametrize("instance_is_in", ["prod eu-central-1 ", "own us-west-2 keys"])

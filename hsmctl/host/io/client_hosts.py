@@ -25,6 +25,7 @@ from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
 from hsmctl.host.io.framed_shell import LateShell
 from hsmctl.host.io.open_ssh import exec_hint, has_control_master, ssh_without_prompt
+from hsmctl.host.io.open_ssh_hosts import OpenSshNote
 from hsmctl.host.io.shared_hosts import HostLease, SharedHosts
 from hsmctl.host.io.ssh_config import SshAddress, SshConfig, destination
 from hsmctl.host.io.ssh_connection import ProxyFailed, SshRoutes
@@ -34,6 +35,8 @@ from hsmctl.host.io.terminal import LocalTerminal
 from hsmctl.host.rules.probe import LOCAL, ConnectionFailure, ProbeAnswer, failure_from_message
 
 _CHUNK = 64 * 1024
+_SHARE_FOR_THE_CAUSE = 1 / 4
+"""The part of the time that stays for the built-in client, which can tell a host that is down from a slow one."""
 _VARIABLES_OVERRIDING_PROFILE = (
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -56,6 +59,7 @@ class HostConnections:
         *,
         profile: str | None = None,
         region: str | None = None,
+        state_folder: Path | None = None,
     ) -> None:
         """Prepare the hosts; nothing is connected yet.
 
@@ -67,10 +71,12 @@ class HostConnections:
             idle_seconds: How long a shared connection stays open after its last use.
             profile: With `region`, the context's AWS settings, for a ProxyCommand that calls AWS, as that of Session
                 Manager does.
+            state_folder: Where to remember the hosts to which only OpenSSH can log in.
         """
         self._addresses = addresses
         self._commands = commands or {}
         self._ssh_config = ssh_config
+        self._state_folder = state_folder
         config = SshConfig(ssh_config, own_known_hosts=known_hosts)
         self._context_routes = SshRoutes(config, _aws_env_command(profile, region))
         self._user_routes = SshRoutes(config)
@@ -151,19 +157,29 @@ class HostConnections:
         OpenSSH is tried if the server refused the keys, or the built-in client cannot make this connection
         (`NeedsOpenSsh`). It is also used for a host that does not answer, if OpenSSH still has a connection to it open
         (ControlMaster). An untrusted host key is an error, and is not retried with OpenSSH.
+
+        Where only OpenSSH could log in, it comes first from then on. If it fails, the built-in client names the cause.
         """
         address = self._addresses[name]
         open_ssh = (*routes.env_command, *ssh_without_prompt(address, self._ssh_config))
+        note = OpenSshNote(self._state_folder, open_ssh)
+        if note.is_set():
+            with suppress(Unreachable):
+                return ExecHost(name, open_ssh, deadline - _SHARE_FOR_THE_CAUSE * _time_left(deadline))
         try:
             connection = routes.connect(address, deadline, extendable=extendable)
         except (LoginRefused, NeedsOpenSsh) as error:
             with suppress(Unreachable):
-                return ExecHost(name, open_ssh, deadline)
+                host = ExecHost(name, open_ssh, deadline)
+                note.set()
+                return host
+            note.clear()
             raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
         except Unreachable:
             if has_control_master(address, self._ssh_config, deadline):
                 return ExecHost(name, open_ssh, deadline)
             raise
+        note.clear()
         ssh_command = shlex.join(("ssh", *destination(address, self._ssh_config)))
         return SshHost(name, ssh_command, connection, partial(routes.connect, address))
 
