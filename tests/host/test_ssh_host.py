@@ -190,10 +190,17 @@ def test_a_host_is_known_by_its_certificate(authority: str, host: str, tmp_path:
         assert reached.run(["true"], b"", soon()).status == 0
 
 
+def test_the_name_in_a_host_certificate_may_have_wildcards(tmp_path: Path) -> None:
+    server = with_certificate(tmp_path / "server", "-n", "127.?.*")
+    with running(server), connected(tmp_path, server) as reached:
+        assert reached.run(["true"], b"", soon()).status == 0
+
+
 @pytest.mark.parametrize(
     ("options", "why"),
     [
         (("-n", "db1"), "its certificate is for db1, not for 127.0.0.1"),
+        (("-n", "*.test,127.0.0.[1]"), "its certificate is for .*, not for 127.0.0.1"),
         (("-V", "20200101:20210101"), "its certificate expired 202"),
         (("-V", "20900101:20910101"), "its certificate is valid from 2"),
     ],

@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import time
 from datetime import UTC, datetime
+from fnmatch import fnmatchcase
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
@@ -82,7 +83,7 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
     if certificate.type is not SSHCertificateType.HOST:
         return "is for a user, not for a host"
     names = [principal.decode(errors="replace") for principal in certificate.valid_principals]
-    if names and name not in names:
+    if names and not any(fnmatchcase(name, pattern.replace("[", "[[]")) for pattern in names):  # only * and ?
         return f"is for {', '.join(names)}, not for {name}"
     if certificate.critical_options:
         return "has critical options, which host certificates cannot have"
