@@ -91,6 +91,7 @@ _S3_TRANSIENT = frozenset(
 _PROFILE_HINT = "correct the profile in ~/.aws/config"
 _REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS_HINT = "check the context's access key; for a profile: aws sso login, or aws configure"
+CONTROL_POLICY_HINT = "no IAM policy can allow it: ask your AWS organization's administrator, or use an allowed region"
 FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
@@ -182,6 +183,11 @@ def _missing_crt() -> UsageError:
     return UsageError("AWS configuration", why, f"{command} (or see credential_process in: hsmctl help configuration)")
 
 
+def names_control_policy(message: str) -> bool:
+    """Return whether AWS blames a denial on a service control policy, which no policy in the account can override."""
+    return "service control policy" in message.lower()
+
+
 def _iam_hint(action: str) -> str:
     from hsmctl.aws.iam_policy import roles_allowing
 
@@ -195,6 +201,8 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
+    if code in DENIED and names_control_policy(why):
+        return IamDenial(f"{action} denied by a service control policy", why, CONTROL_POLICY_HINT)
     if code in DENIED:
         return IamDenial(f"{action} denied", why, _iam_hint(action))
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")

@@ -287,7 +287,7 @@ class Aws:
                 endpoint_url=endpoint_url,
                 aws_access_key_id=self._access_key_id,
                 aws_secret_access_key=None if secret is None else secret.reveal(),
-                config=self._config(tries, seconds),
+                config=self._config(service, endpoint_url, tries, seconds),
             )
         client.meta.events.register("before-send.*.*", self._count_request)
         if seconds is None:
@@ -330,7 +330,7 @@ class Aws:
         Args:
             create: botocore's original `create_client`.
         """
-        config = self._config(self._tries, None)
+        config = self._config(service, None, self._tries, None)
         if own_config := options.get("config"):
             config = config.merge(own_config)
         options["config"] = config
@@ -438,7 +438,7 @@ class Aws:
             read, "AWS", clock=SystemClock(), deadline=time.monotonic() + max(SHORTEST_WAIT, seconds_left())
         )
 
-    def _config(self, tries: int, seconds: float | None) -> Config:
+    def _config(self, service: str, endpoint_url: str | None, tries: int, seconds: float | None) -> Config:
         """Return short timeouts and limited retries, without options that would change a custom endpoint.
 
         Args:
@@ -458,7 +458,9 @@ class Aws:
             retries={"mode": "adaptive", "total_max_attempts": tries},
             user_agent_extra=f"hsmctl/{__version__}",
         )
-        if self._endpoint_url is None and not self._is_emulator:
+        if endpoint_url is None and not self._is_emulator:
+            if service == "cloudhsmv2" and self._session.get_config_variable("use_fips_endpoint"):
+                return config.merge(Config(use_dualstack_endpoint=True))  # it has no other FIPS endpoint
             return config
         custom = Config(inject_host_prefix=False, use_fips_endpoint=False, use_dualstack_endpoint=False)
         return config.merge(custom).merge(Config(proxies={}) if self._is_emulator else Config())

@@ -15,6 +15,7 @@ from typing import Any
 
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.aws.errors import names_control_policy
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.evidence import Ok, Outcome
@@ -385,7 +386,7 @@ class PostureChecks(Service):
             if isinstance(outcome, Ok):
                 read_regions.append(region)
                 copies += [backup for backup in outcome.value if backup.source_region == home_region]
-            elif isinstance(outcome.error, Denied) and "service control policy" in outcome.error.why.lower():
+            elif isinstance(outcome.error, Denied) and names_control_policy(outcome.error.why):
                 denied.append(region)
             else:
                 unread[region] = str(outcome.error)

@@ -421,3 +421,33 @@ def test_boto3_is_imported_only_for_a_request() -> None:
     )
     run = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert run.stdout == "[]\n"
+
+
+@pytest.mark.parametrize(
+    ("cause", "is_named"),
+    [
+        ("with an explicit deny in a service control policy", True),
+        ("because no service control policy allows the cloudhsm:DescribeClusters action", True),
+        ("because no identity-based policy allows the cloudhsm:DescribeClusters action", False),
+    ],
+)
+def test_a_denial_by_a_service_control_policy_is_called_that(cause, is_named) -> None:
+    answer = {"Error": {"Code": "AccessDeniedException", "Message": f"Not authorized {cause}"}, "ResponseMetadata": {}}
+    with pytest.raises(IamDenial) as caught, aws_errors("cloudhsm:DescribeClusters"):
+        raise ClientError(answer, "DescribeClusters")
+    assert ("service control policy" in caught.value.what) is is_named
+    assert ("iam policy" not in caught.value.hint) is is_named
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "service", "expected"),
+    [
+        (None, "cloudhsmv2", "https://cloudhsmv2-fips.us-east-1.api.aws"),
+        ("https://cloudhsm.invalid", "secretsmanager", "https://secretsmanager-fips.us-east-1.amazonaws.com"),
+    ],
+)
+def test_fips_endpoints_are_those_that_aws_lists(endpoint, service, expected, monkeypatch) -> None:
+    """Creating a client sends nothing."""
+    monkeypatch.setenv("AWS_USE_FIPS_ENDPOINT", "true")
+    aws = Aws(region="us-east-1", endpoint_url=endpoint, access_key_id=KEY_ID, secret_access_key=Secret("secret"))
+    assert aws.client(service).meta.endpoint_url == expected

@@ -143,3 +143,9 @@ def test_tests_that_were_asked_for_and_could_not_run_are_no_pass(
 ) -> None:
     world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.UNINITIALIZED)
     assert doctor(world, tmp_path, *words).code == code
+
+
+def test_a_service_control_policy_is_not_called_iam(world: World, tmp_path: Path) -> None:
+    world.estate.keys_error = Denied("cloudwatch:GetMetricData denied", "an explicit deny in a service control policy")
+    _, says = results(doctor(world, tmp_path))["permissions"]
+    assert says == "IAM denies ec2:Describe; a service control policy denies cloudwatch:GetMetricData"

@@ -6,13 +6,14 @@ They only read.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import pairwise
 
 from hsmctl.app.assumptions.result import Tested, denied_action, holds, not_tested, wrong
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.errors import CONTROL_POLICY_HINT, names_control_policy
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, Unreachable
@@ -82,8 +83,8 @@ class AwsAssumptions:
         )
         outcomes = fan_out(reads, lambda read: read(), clock=self._clock)
         errors = [outcome.error for _, outcome in outcomes if isinstance(outcome, Failed)]
-        if denied_actions := sorted({denied_action(error) for error in errors if isinstance(error, Denied)}):
-            return Tested(FindingLevel.WARN, f"IAM denies {', '.join(denied_actions)}", _POLICY)
+        if denials := [error for error in errors if isinstance(error, Denied)]:
+            return _describe_denials(denials)
         if other_errors := [error for error in errors if not isinstance(error, Conflict)]:  # a log group may not exist
             raise other_errors[0]
         return holds("IAM allows reading clusters, backups, metrics, logs, events, KMS and the VPC")
@@ -168,3 +169,15 @@ class AwsAssumptions:
             return not_tested("the region has no restored cluster without HSMs")
         says = f"a restored cluster without HSMs is {' or '.join(sorted(state.upper() for state in states))}"
         return holds(says) if states.issubset(_RESTORED_STATES) else wrong(says)
+
+
+def _describe_denials(denials: Sequence[Denied]) -> Tested:
+    """Name the denied actions, apart for IAM and for service control policies, which another person must change."""
+    by_iam = {denied_action(error) for error in denials if not names_control_policy(error.why)}
+    by_organization = {denied_action(error) for error in denials if names_control_policy(error.why)}
+    clauses = [
+        f"{who} denies {', '.join(sorted(actions))}"
+        for who, actions in (("IAM", by_iam), ("a service control policy", by_organization))
+        if actions
+    ]
+    return Tested(FindingLevel.WARN, "; ".join(clauses), _POLICY if by_iam else CONTROL_POLICY_HINT)
