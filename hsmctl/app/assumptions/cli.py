@@ -15,7 +15,7 @@ from hsmctl.app.assumptions.result import Tested, holds, not_tested, wrong
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused, UsageError
+from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused, Unreachable, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.entries import CliMode
@@ -51,6 +51,7 @@ _WITHOUT_LOGIN = (
 _OTHER_PAGES = "key list does not continue on a second page as documented"
 _TOKEN_PAUSE_SECONDS = 2.0
 _CLIENT_CHECK = Command("client check", cluster=SAME_CLUSTER)
+_VIA_LOGIN = "use sync check --via login instead of --via each-hsm"
 _NO_CLI = not_tested("cloudhsm-cli did not answer; see cli-interactive")
 _NO_KEYS = not_tested("no keys were listed; see cli-keys")
 
@@ -76,6 +77,8 @@ class CliAssumptions:
         """Set if keys were listed, and no page was missed."""
         self.has_login_failed = False
         """Whether the password of the context's user may have been refused."""
+        self._hsms_listed_alone: int | None = None
+        """How many HSMs cloudhsm-cli has listed while it could reach only one."""
 
     def tests(self) -> Mapping[str, Callable[[], Tested]]:
         """Return each test by the name of its assumption."""
@@ -86,6 +89,7 @@ class CliAssumptions:
             "cli-keys": self._test_keys,
             "admin-keys": self._test_admin_keys,
             "each-hsm": self._test_each_hsm,
+            "hsm-info": self._test_hsm_info,
             "cli-config": self._test_named_configuration,
             "retry-mode": self._test_retry_mode,
             "quorum-tokens": self._test_quorum_tokens,
@@ -336,12 +340,27 @@ class CliAssumptions:
         with self._open_console(self._mode) as console:
             entry = console.configuration().entry_for(self._cluster_id)
             address = hsms[0].addresses_for(entry.addresses if entry else ())[0]
-            with console.isolated(()).open(hsms[0].hsm_id, address, end_of_limit(self._connection.clock)) as session:
-                listed_hsms = len(session.serials)
+            deadline = end_of_limit(self._connection.clock)
+            try:
+                with console.isolated(()).open(hsms[0].hsm_id, address, deadline) as session:
+                    listed_hsms = len(session.serials)
+            except Unreachable as error:
+                if self._connection.clock.monotonic() >= deadline:
+                    raise
+                return Tested(FindingLevel.WARN, "cloudhsm-cli fails with one reachable HSM", _VIA_LOGIN, str(error))
+        self._hsms_listed_alone = listed_hsms
         if listed_hsms != 1:
             says = f"cloudhsm-cli lists {pluralize(listed_hsms, 'HSM')} although it reaches only one"
-            return Tested(FindingLevel.WARN, says, "use sync check --via login instead of --via each-hsm")
+            return Tested(FindingLevel.WARN, says, _VIA_LOGIN)
         return holds("cloudhsm-cli starts with one reachable HSM and lists only that one")
+
+    def _test_hsm_info(self) -> Tested:
+        """Test that `cluster hsm-info` leaves out unreachable HSMs, by which hsmctl knows what a key list covers."""
+        if not self._hsms_listed_alone:
+            return not_tested("cloudhsm-cli was not started with one reachable HSM; see each-hsm")
+        if self._hsms_listed_alone > 1:
+            return wrong("cluster hsm-info lists HSMs that the client cannot reach")
+        return holds("cluster hsm-info lists only the HSM that the client can reach")
 
     def _test_named_configuration(self) -> Tested:
         """Test that cloudhsm-cli reads the file that CLOUDHSM_CONFIG_FILENAME names."""

@@ -28,7 +28,7 @@ from hsmctl.cli.view import Page, View
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
-    "Get started": ("connect", "installation", "lab", "first-cluster", "ui"),
+    "Get started": ("connect", "installation", "lab", "first-cluster", "acceptance", "ui"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting"),
     "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
     "Administration": ("changes", "hsm-deletion", "client-hosts", "users", "recovery"),

@@ -1,0 +1,151 @@
+"""The spare host, through plain ssh: its configuration before and after the run, and an application's view."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from acceptance_run.errors import StepFailed
+from acceptance_run.programs import Ended, Programs
+from acceptance_run.record import Record
+from hsmctl.base.private_files import write_private
+
+_UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
+_ARCHIVE = "host-before.tar"
+_PACKAGES = '"$HOME/.local/share/hsmctl"'
+_SSH_OPTIONS = ("BatchMode=yes", "ConnectTimeout=60", "RemoteCommand=none", "ControlMaster=no", "ForwardAgent=no")
+_BEGIN = b"acceptance-begins\n"
+"""Separates a script's output from what the login shell prints."""
+
+
+class SpareHost:
+    """Its methods raise StepFailed if the host does not answer, or a script fails."""
+
+    def __init__(self, record: Record, programs: Programs) -> None:
+        self._record = record
+        self._site = record.site
+        self._programs = programs
+        self._folder = shlex.quote(record.site.config_folder)
+        self._sudo = f"$([ -w {self._folder} ] || echo sudo -n)"
+        config = ("-F", record.site.ssh_config) if record.site.ssh_config else ()
+        self._ssh = ("ssh", "-T", *(f"-o{option}" for option in _SSH_OPTIONS), *config)
+
+    def address(self) -> str:
+        """Return what ssh would connect to, without connecting."""
+        lines = self._programs.run((*self._ssh, "-G", "--", self._site.host)).out.splitlines()
+        return next((line.split()[1] for line in lines if line.startswith("hostname ")), "")
+
+    def needs_sudo(self) -> bool:
+        return bool(self._require(f"echo {self._sudo}").out.strip())
+
+    def missing(self) -> list[str]:
+        """Return what the run needs, and the host lacks."""
+        sdk = shlex.quote(self._site.sdk)
+        tests = {
+            "cloudhsm-cli": f"[ -x {sdk}/bin/cloudhsm-cli ]",
+            "the PKCS#11 library": f"[ -e {sdk}/lib/libcloudhsm_pkcs11.so ]",
+            "tar": "command -v tar >/dev/null",
+            "sudo without a password": f"{self._sudo} true",
+        }
+        script = "\n".join(f"{test} || echo {shlex.quote(name)}" for name, test in tests.items())
+        return self._require(script).out.splitlines()
+
+    def served_clusters(self) -> list[dict[str, Any]]:
+        """Return the entries of the host's configuration that name a cluster or an HSM."""
+        return [
+            entry
+            for entry in self._entries()
+            if entry.get("cluster_id")
+            or any(server.get("hostname") != _UNCONFIGURED for server in entry.get("servers", ()))
+        ]
+
+    def cli(self, line: str, pin: str = "") -> dict[str, Any]:
+        """Run one command of cloudhsm-cli, and return its JSON. `pin` is a crypto user's `NAME:PASSWORD`."""
+        login = f"export CLOUDHSM_ROLE=crypto-user CLOUDHSM_PIN={shlex.quote(pin)}\n" if pin else ""
+        ended = self._run(f"{login}{shlex.quote(self._site.cli)} {line}")
+        starts = [index for index, letter in enumerate(ended.out) if letter == "{"]
+        for start in starts:  # log lines may come first
+            try:
+                answer, _ = json.JSONDecoder().raw_decode(ended.out, start)
+            except ValueError:
+                continue
+            if "error_code" in answer:
+                return dict(answer)
+        raise StepFailed(f"cloudhsm-cli {line.partition(' -')[0]} printed no JSON", ended.out + ended.errors)
+
+    def version(self) -> str:
+        return self._require(f"{shlex.quote(self._site.cli)} --version").out
+
+    def configure_cli(self, options: str) -> None:
+        self._require(f"{self._sudo} {shlex.quote(self._site.sdk)}/bin/configure-cli {options}")
+
+    def save_configuration(self) -> None:
+        """Copy the files that hsmctl may change into the run's folder, and note them in the record."""
+        files = self._files(_ca_paths(self._entries()))
+        archive = self._require(f"{self._sudo} tar -cPf - -- {shlex.join(files)}", is_binary=True)
+        write_private(self._record.folder / _ARCHIVE, archive.data)
+        self._record.host_files = files
+        self._record.host_had_packages = self._run(f"[ -e {_PACKAGES} ]").code != 1
+
+    def serves_others(self, own_ca: str) -> bool:
+        """Return whether somebody has given the host to a cluster with another CA since the run began."""
+        for path in _ca_paths(self.served_clusters()):
+            certificate = self._require(f"{self._sudo} cat -- {shlex.quote(path)} 2>/dev/null || true").out
+            if certificate and "".join(own_ca.split()) not in "".join(certificate.split()):
+                return True
+        return False
+
+    def restore_configuration(self) -> None:
+        """Put the saved files back, remove what the run has added, and read the result."""
+        record = self._record
+        paths = {*record.host_files, *_ca_paths(self._entries(strict=False))}
+        added = [path for path in self._files(paths) if path not in record.host_files]
+        archive = (record.folder / _ARCHIVE).read_bytes()
+        lines = [f"base64 -d <<'END' | {self._sudo} tar -xpPf -\n{base64.encodebytes(archive).decode()}END"]
+        lines += [f"{self._sudo} rm -f -- {shlex.quote(path)}" for path in added]
+        lines += [f'rm -f -- "$HOME"/.hsmctl-drill-{cluster_id}.cfg' for cluster_id in record.clusters]
+        if not record.host_had_packages:
+            lines.append(f"rm -rf -- {_PACKAGES}")
+        self._require("\n".join(("set -e", *lines)))
+        if self._files(paths) != record.host_files:
+            raise StepFailed("the host's files differ from those before the run")
+
+    def _entries(self, *, strict: bool = True) -> Iterator[dict[str, Any]]:
+        """Yield the entry of each cluster in each configuration file; without `strict`, skip a damaged file."""
+        script = f'for file in {self._folder}/*.cfg; do {self._sudo} cat "$file" || exit; printf "\\0"; done'
+        for text in self._require(script).out.split("\0")[:-1]:
+            try:
+                yield from [dict(entry["cluster"]) for entry in json.loads(text)["clusters"]]
+            except (ValueError, LookupError, TypeError) as error:
+                if strict:
+                    raise StepFailed("a configuration file of the host has an unknown format") from error
+
+    def _files(self, paths: Iterable[str]) -> dict[str, str]:
+        """Describe the configuration files, CA files and these paths, and what links among them lead to."""
+        script = f"""for name in {self._folder}/*.cfg {self._folder}/*.crt {shlex.join(sorted(paths))}; do
+  for file in "$name" "$(readlink -f -- "$name")"; do
+    [ -e "$file" ] || continue
+    printf '%s\\t%s %s\\n' "$file" "$(stat -c '%F %a %u:%g' -- "$file")" "$({self._sudo} cat -- "$file" | cksum)"
+  done
+done"""
+        rows = (line.partition("\t") for line in self._require(script).out.splitlines())
+        return {path: description for path, _, description in rows}
+
+    def _require(self, script: str, *, is_binary: bool = False) -> Ended:
+        ended = self._run(script, is_binary=is_binary)
+        if ended.code:
+            raise StepFailed(f"ssh or a script on the host exited with {ended.code}", ended.errors)
+        return ended
+
+    def _run(self, script: str, *, is_binary: bool = False) -> Ended:
+        """Run a script. It travels on standard input, so that no password is in an argument or in the log."""
+        stdin = b"echo " + _BEGIN + f"{{\n{script}\n}} </dev/null\n".encode()
+        ended = self._programs.run((*self._ssh, "--", self._site.host, "sh"), stdin=stdin, is_binary=is_binary)
+        return Ended(ended.code, ended.data.partition(_BEGIN)[2], ended.errors)
+
+
+def _ca_paths(entries: Iterable[dict[str, Any]]) -> set[str]:
+    return {entry["hsm_ca_file"] for entry in entries if entry.get("hsm_ca_file")}
