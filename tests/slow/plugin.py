@@ -11,6 +11,8 @@ from support.unavailable import Unavailable
 
 LONGEST = (
     "test_advice.py",
+    "test_acceptance_killed.py",
+    "test_acceptance_assumptions.py",
     "test_busy_lab.py",
     "test_routine_on_busy_lab.py",
     "test_scheduled_on_busy_lab.py",

@@ -1,4 +1,4 @@
-"""Starts the lab's programs and the agent as forks of processes that have imported them, to save CPU time.
+"""Starts the lab's programs, the agent and hsmctl as forks of processes that have imported them, to save CPU time.
 
 `serving` writes a stand-in for Python that passes its arguments, streams and signals to such a fork. A lab that a real
 `hsmctl` process starts still runs on new interpreters, as in tests/lab/test_survival.py.
@@ -36,6 +36,7 @@ IMPORTS = {
     "configure": ("hsmctl.lab.client.configure", "botocore.session"),
     "cli": ("hsmctl.lab.client.cloudhsm_cli", "encodings.idna"),
     "agent": ("hsmctl.agent.__main__", "pkcs11", "pkcs11._pkcs11", "pkcs11.util.ec", "pkcs11.util.rsa"),
+    "hsmctl": ("hsmctl.__main__",),
 }
 """What the server of each program imports. The first is the program itself."""
 MOTO = ("ec2", "s3", "iam", "sts", "logs", "cloudwatch", "secretsmanager", "ssm")
@@ -74,7 +75,7 @@ def serving(*, with_moto: bool) -> Iterator[None]:
         python = Path(folder, "python")
         Path(folder, "interpreter").symlink_to(Path(sys.executable).resolve())  # a #! line takes no path with spaces
         namespace = str(Path("/proc/self/ns/mnt").readlink())
-        programs = {_module(program): program for program in ("commands", "configure", "cli", "agent")}
+        programs = {_module(program): program for program in ("commands", "configure", "cli", "agent", "hsmctl")}
         python.write_text(STAND_IN.format(python=sys.executable, folder=folder, namespace=namespace, programs=programs))
         python.chmod(0o700)
         command = [sys.executable, "-P", __file__, folder, *(MOTO if with_moto else ())]
@@ -146,6 +147,8 @@ def _next_request(listeners: list[socket.socket]) -> socket.socket:
 def _import(program: str, services: list[str]) -> None:
     for module in IMPORTS[program]:
         importlib.import_module(module)
+    if program == "hsmctl":
+        runpy.run_path(str(Path(__file__).parents[1] / "recorded" / "server.py"))["preload"]()
     if program == "hsm":
         _count_forks_as_descendants()
     if program == "supervisor":
@@ -242,6 +245,9 @@ def main(folder: str, *services: str) -> None:
     if program == "cli":
         note.write_text(str(os.getpid()))
     client.send(b"%d" % os.getpid())
+    if program == "hsmctl":  # it ends with os._exit
+        end = os._exit
+        os._exit = lambda code: (client.send(b"%d" % code), end(code))
     code = _run(_module(program))
     note.unlink(missing_ok=True)
     client.send(b"%d" % code)

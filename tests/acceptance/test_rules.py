@@ -1,0 +1,160 @@
+"""The decisions of scripts/acceptance: its verdicts, its limits, what is its own, and where a test may start it."""
+
+import re
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from acceptance_run import arguments
+from acceptance_run.account import Account, is_emulated
+from acceptance_run.errors import OverLimit, Refused
+from acceptance_run.findings import LIMITS, UNTESTABLE, Findings, Verdict, assumption_names
+from acceptance_run.limits import Quota
+from acceptance_run.preflight import check_host
+from acceptance_run.record import TAG, Record, open_records
+from acceptance_run.report import redact
+from acceptance_run.steps import STEPS
+from acceptance_run.watch import Watch
+from hsmctl.base.manual_pages import manual_text
+
+WORDS = ["--profile=lent", "--subnet=subnet-1", "--aws-root=a", "--manufacturer-root=m", "--host=spare", "--source=i-1"]
+LAB = "http://127.0.0.1:1"
+ELSEWHERE = "https://cloudhsm.invalid"
+
+
+@pytest.fixture
+def record(tmp_path):
+    return Record.create(tmp_path, arguments.parse(WORDS)[1], "111122223333")
+
+
+def cluster(cluster_id, hsms=0, state="ACTIVE", **members):
+    rows = [{"HsmId": f"{cluster_id}-{number}", "State": "ACTIVE"} for number in range(hsms)]
+    return {"ClusterId": cluster_id, "State": state, "Hsms": rows, **members}
+
+
+class KnownBackups(Account):
+    def __init__(self, *backups):
+        self._backups = backups
+
+    def backups(self, cluster_ids):
+        return [{"BackupId": backup} for backup, owner in self._backups if owner in cluster_ids]
+
+
+def test_the_manual_says_which_assumptions_the_run_can_test():
+    rows = re.findall(r"^\| ([a-z-]+) \|.*\| ([^|]+) \|$", LIMITS.read_text(), re.M)
+    marked = {name for name, test in rows if "acceptance run" in test or test.startswith("`doctor`")}
+    testable = {*assumption_names()} - UNTESTABLE.keys()
+    assert testable == marked - {"slots", "quorum-tokens", "oracle-label"}  # `doctor` needs more than a new cluster
+    page = manual_text("acceptance")
+    assert f"{len(testable)} of the {len(assumption_names())} " in page
+    assert [name for name in UNTESTABLE if name not in page] == []
+
+
+def test_a_step_needs_only_earlier_steps():
+    for number, step in enumerate(STEPS):
+        assert {*step.needs} <= {earlier.name for earlier in STEPS[:number]}
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "says", "verdict"),
+    [
+        ("zones", "ok", "", Verdict.CONFIRMED),
+        ("zones", "bad", "", Verdict.REFUTED),
+        ("zones", "unknown", "", Verdict.NOT_TESTED),
+        ("cli-config", "warn", "", Verdict.REFUTED),
+        ("quotas", "warn", "", Verdict.NOT_TESTED),
+        ("admin-keys", "warn", "", Verdict.CONFIRMED),
+        ("each-hsm", "warn", "cloudhsm-cli fails with one reachable HSM", Verdict.REFUTED),
+        ("each-hsm", "warn", "cloudhsm-cli lists 2 HSMs although it reaches only one", Verdict.NOT_TESTED),
+        ("mechanisms", "ok", "", Verdict.NOT_TESTED),
+        ("permissions", "warn", "IAM denies logs:FilterLogEvents", Verdict.REFUTED),
+        ("permissions", "warn", "a service control policy denies logs:FilterLogEvents", Verdict.NOT_TESTED),
+    ],
+)
+def test_what_a_result_of_doctor_decides(name, level, says, verdict):
+    findings = Findings()
+    findings.add_from_doctor([{"name": name, "level": level, "says": says}])
+    assert findings.decisive(name).verdict is verdict
+
+
+def test_one_refutation_outweighs_a_confirmation():
+    findings = Findings()
+    findings.add("metrics", "seen", holds=True)
+    findings.add("metrics", "not seen", holds=False)
+    assert findings.decisive("metrics").verdict is Verdict.REFUTED
+
+
+@pytest.mark.parametrize(
+    ("clusters", "own_hsms", "new_hsms", "why"),
+    [
+        ([cluster("other", 2)], 0, 3, ""),
+        ([cluster("other", 3)], 0, 3, "none for a repair"),
+        ([cluster("own", 3)], 3, 2, "its limit is 4"),
+        ([cluster(name) for name in "abcd"], 0, 1, "4 of 4 clusters"),
+        ([cluster(name, state="DELETED") for name in "abcd"], 0, 1, ""),
+    ],
+)
+def test_the_run_keeps_its_limit_and_leaves_room_for_a_repair(clusters, own_hsms, new_hsms, why):
+    said = Quota().why_no_room(clusters, own_hsms, new_hsms, new_clusters=1)
+    assert why in said
+    assert bool(said) == bool(why)
+
+
+def test_a_fifth_hsm_ends_the_run(record):
+    account = KnownBackups()
+    account.clusters = lambda: [cluster("own", 5, TagList=[{"Key": TAG, "Value": record.run_id}])]
+    with pytest.raises(OverLimit, match="5 HSMs"):
+        Watch(account, record).guard()
+
+
+def test_its_own_clusters_are_found_by_record_tag_and_backup(record):
+    record.clusters = ["recorded"]
+    clusters = [
+        cluster("recorded"),
+        cluster("tagged", TagList=[{"Key": TAG, "Value": record.run_id}]),
+        cluster("restored", SourceBackupId="own-backup"),
+        cluster("another-run", TagList=[{"Key": TAG, "Value": "another"}]),
+        cluster("another-drill", SourceBackupId="other-backup", TagList=[{"Key": "hsmctl:drill", "Value": "x"}]),
+        cluster("production", TagList=[{"Key": "Name", "Value": record.cluster_name}]),
+    ]
+    account = KnownBackups(("own-backup", "tagged"), ("other-backup", "production"))
+    assert [own["ClusterId"] for own in account.own_clusters(record, clusters)] == ["recorded", "tagged", "restored"]
+
+
+def test_a_damaged_record_is_not_taken_for_a_clean_one(record, tmp_path):
+    (record.folder / "record.json").write_text("{")
+    with pytest.raises(Refused, match="cannot be read"):
+        open_records(tmp_path)
+
+
+def test_a_message_loses_its_names_and_keeps_its_error_code(record):
+    record.site = replace(record.site, host="key")  # a name may be an ordinary word
+    text = redact(record, "key cannot connect to hsm-a2b3c4d5e6f at 10.0.1.5 in 111122223333: CKR_DEVICE_ERROR")
+    assert text.startswith("… cannot connect to … at … in …:")
+    assert text.endswith("CKR_DEVICE_ERROR")
+
+
+def test_a_test_cannot_name_an_endpoint_elsewhere():
+    assert is_emulated([LAB, LAB])
+    with pytest.raises(Refused, match="only against the lab"):
+        is_emulated([ELSEWHERE, ELSEWHERE])
+
+
+def test_endpoints_must_not_be_mixed(monkeypatch):
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    assert not is_emulated([ELSEWHERE])
+    with pytest.raises(Refused, match="some AWS endpoints"):
+        is_emulated([LAB, ELSEWHERE])
+
+
+def test_a_test_cannot_name_a_host_elsewhere(record):
+    host = SimpleNamespace(address=lambda: "spare.invalid")
+    with pytest.raises(Refused, match="only against the lab"):
+        check_host(SimpleNamespace(record=record, host=host))
+
+
+@pytest.mark.parametrize("words", [WORDS[:-1], ["--region=eu-west-1"], [*WORDS, "--slow"], ["--price=free"]])
+def test_half_an_account_is_not_taken_for_the_lab(words):
+    with pytest.raises(SystemExit, match="2"):
+        arguments.parse(words)
