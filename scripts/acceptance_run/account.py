@@ -63,7 +63,7 @@ class Account:
     def __init__(self, site: Site) -> None:
         session = boto3.Session(profile_name=site.profile, region_name=site.region or None)
         config = Config(retries={"mode": "standard", "total_max_attempts": 5}, connect_timeout=10, read_timeout=60)
-        self._clients: dict[str, Any] = {name: session.client(name, config=config) for name in _SERVICES}  # type: ignore[call-overload]
+        self._clients: dict[str, Any] = {name: session.client(name, config=config) for name in _SERVICES}
         self.is_lab = is_emulated([client.meta.endpoint_url for client in self._clients.values()])
         self.region = str(session.region_name)
         self.cloudhsm = self._clients["cloudhsmv2"]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 import shutil
+from functools import partial
 from pathlib import Path
 
 import tomlkit
@@ -89,8 +90,8 @@ def _check_account(trial: Trial) -> None:
     # AWS has no dry run, but it checks the permission before it looks for the cluster.
     cloudhsm = trial.account.cloudhsm
     requests = {
-        "DeleteHsm": lambda: cloudhsm.delete_hsm(ClusterId=_NO_CLUSTER, HsmId=_NO_HSM),
-        "ListTags": lambda: cloudhsm.list_tags(ResourceId=_NO_CLUSTER),
+        "DeleteHsm": partial(cloudhsm.delete_hsm, ClusterId=_NO_CLUSTER, HsmId=_NO_HSM),
+        "ListTags": partial(cloudhsm.list_tags, ResourceId=_NO_CLUSTER),
     }
     for action, request in requests.items():
         try:
