@@ -15,7 +15,7 @@ from hsmctl.app.assumptions.result import Tested, holds, not_tested, wrong
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.documents import json_document
-from hsmctl.base.errors import HsmctlError, Interrupted, PinRefused, Unreachable, UsageError
+from hsmctl.base.errors import DeviceError, HsmctlError, Interrupted, PinRefused, Unreachable, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.entries import CliMode
@@ -344,7 +344,7 @@ class CliAssumptions:
             try:
                 with console.isolated(()).open(hsms[0].hsm_id, address, deadline) as session:
                     listed_hsms = len(session.serials)
-            except Unreachable as error:
+            except (DeviceError, Unreachable) as error:
                 if self._connection.clock.monotonic() >= deadline:
                     raise
                 return Tested(FindingLevel.WARN, "cloudhsm-cli fails with one reachable HSM", _VIA_LOGIN, str(error))
