@@ -101,8 +101,8 @@ def test_a_host_that_serves_another_cluster_by_now_is_not_put_back(account):
 
 def test_a_failed_step_stops_only_the_steps_that_need_it(account):
     def refuse_the_replacement(request):
-        if request.action == "cloudhsm:CreateHsm" and account.changes().count(request.action) == 3:
-            return error_reply("CloudHsmInternalFailureException", f"no capacity for {request.body.decode()}")
+        if request.action == "cloudhsm:CreateHsm" and account.changes().count(request.action) > 2:
+            return error_reply("CloudHsmInvalidRequestException", f"no capacity for {request.body.decode()}")
         return None
 
     account.proxy.answer = refuse_the_replacement
