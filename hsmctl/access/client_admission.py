@@ -268,7 +268,7 @@ class ClientAdmissions(Service):
             inquiry = load(collection.document)
         except HsmctlError as error:
             return [], str(error)
-        pairs = explain(replace(inquiry, families=endpoints.families, asked=None)).pairs
+        pairs = explain(replace(inquiry, families=endpoints.families, asked=None, expects_hosts=True)).pairs
         by_fix = {finding.fix: finding for pair in pairs for finding in pair.findings if finding.blocks}
         unread_reason = next((f"{hole.action}: {hole.why}" for hole in collection.holes), "")
         return list(by_fix.values()), unread_reason

@@ -98,7 +98,7 @@ class ClientPathReader(Service):
         except HsmctlError as error:  # such as refused credentials; a missing permission is listed in `holes` instead
             return (), PathToHsm(NetVerdict.UNKNOWN, str(error), has_failed=True)
         # `asked` would select one HSM for an extra result; only the results for all pairs are needed.
-        pairs = explain(replace(load(collection.document), asked=None)).pairs
+        pairs = explain(replace(load(collection.document), asked=None, expects_hosts=True)).pairs
         # A hole is data that is missing; only that of a failed query has a region. Denials sort last.
         unanswered = sorted((hole for hole in collection.holes if hole.region), key=lambda hole: hole.denied)
         if not unanswered:

@@ -50,6 +50,8 @@ class Inquiry:
     all_clients: tuple[Client, ...] | None = ()
     """The clients that no fix may harm, whichever are checked; None if their paths could not be read."""
     all_hsms: tuple[Hsm, ...] = ()
+    expects_hosts: bool = False
+    """Whether a range without hosts is judged for its next ones, as a plan must, instead of getting a note."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -188,6 +190,7 @@ def _explain_hsm(
         group_id=inquiry.group_id,
         subnet_ids=inquiry.subnet_ids,
         hsm_interfaces=inquiry.hsm_interfaces,
+        expects_hosts=inquiry.expects_hosts,
     )
     return explain_client(inquiry.snapshot, client, query, open_paths)
 

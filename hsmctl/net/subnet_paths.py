@@ -59,7 +59,7 @@ class SubnetPaths(Service):
         ends = Endpoints(cluster=replace(cluster, hsms=hsms), clients=(client,), families=client.families or (4,))
         inquiry = load(self.use(NetCollector).collect(ends).document)
         # `asked` would select one HSM for an additional, separate result, which is not needed here.
-        pairs = explain(replace(inquiry, asked=None)).pairs
+        pairs = explain(replace(inquiry, asked=None, expects_hosts=True)).pairs
         findings = [finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY]
         return replace(
             _identify_client(inquiry.snapshot, client),

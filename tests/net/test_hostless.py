@@ -1,5 +1,7 @@
 """Detached interfaces, groups and subnets without hosts, and pods that leave through their node."""
 
+from dataclasses import replace
+
 import pytest
 from support.net.collected_networks import answers, collect
 from support.net.connectivity import codes, deciding, row, scenario
@@ -8,6 +10,7 @@ from support.net.network_rows import allowed, group, interface, subnet
 from support.net.network_world import SnapshotNetwork
 
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode, Invisible
 
 DETACHED = {"Status": "available"}
@@ -121,18 +124,50 @@ def test_pods_that_leave_through_a_working_node_get_no_fix(source):
     assert [finding for finding in pair.findings if finding.steps or "The fix" in finding.sentence] == []
 
 
-@pytest.mark.parametrize(("description", "verdict"), [("aws-K8S-i-gone", "unknown"), ("", "blocked")])
-def test_an_empty_subnet_is_not_blocked_if_pods_with_their_nodes_addresses_have_used_it(description, verdict):
+@pytest.mark.parametrize("description", ["aws-K8S-i-gone", ""])
+@pytest.mark.parametrize("vpc_id", ["vpc-c", "vpc-h"])
+def test_an_empty_subnet_that_no_rule_admits_gets_the_note_and_no_fix(description, vpc_id):
     document = without_tasks(task() | DETACHED | {"Description": description})
+    row(document, "Subnets", "subnet-tasks")["VpcId"] = vpc_id
     admit_only(document, cidrs=["10.1.11.0/24"])
-    assert check(document, "subnet-tasks").verdict == verdict
+    (note,) = check(document, "subnet-tasks").findings
+    assert note.invisible is Invisible.NO_HOSTS
+    assert note.fix == ""
 
 
-def test_an_empty_subnet_of_pods_in_the_vpc_of_the_hsms_is_still_checked():
-    document = without_tasks(task() | DETACHED | {"Description": "aws-K8S-i-gone"})
-    row(document, "Subnets", "subnet-tasks")["VpcId"] = "vpc-h"
+def unadmitted(*interfaces):
+    document = without_tasks(*interfaces)
     admit_only(document, cidrs=["10.1.11.0/24"])
-    assert check(document, "subnet-tasks").verdict == "blocked"
+    return document
+
+
+def test_a_plan_judges_an_empty_subnet_for_its_next_hosts():
+    document = unadmitted()
+    inquiry = load(collect(document, SnapshotNetwork(document["snapshot"]), "subnet-tasks").document)
+    assert explain(replace(inquiry, expects_hosts=True)).pairs[0].verdict == "blocked"
+
+
+KEY_STORE = {"RequesterManaged": True, "Description": "KMS managed ENI for cluster cluster-1"}
+BALANCER = {"InterfaceType": "network_load_balancer"}
+CLIENT_VPN = {"Description": "ClientVPN Endpoint resource"}
+
+
+@pytest.mark.parametrize(
+    ("source", "signs"),
+    [
+        pytest.param("sg-task", KEY_STORE, id="key store of a group"),
+        pytest.param("subnet-tasks", KEY_STORE, id="key store of a subnet"),
+        pytest.param("sg-task", BALANCER, id="gateway of a group"),
+        pytest.param("subnet-tasks", CLIENT_VPN, id="Client VPN of a subnet"),
+    ],
+)
+def test_a_client_without_hosts_is_checked_if_others_connect_from_it(source, signs):
+    assert check(unadmitted(task() | signs), source).verdict == "blocked"
+
+
+@pytest.mark.parametrize("source", ["10.1.12.7/32", "172.16.0.0/24"])
+def test_one_address_or_a_range_outside_aws_is_checked_without_hosts(source):
+    assert check(unadmitted(), source).verdict == "blocked"
 
 
 def test_a_service_does_not_stand_for_the_hosts_of_an_empty_subnet():

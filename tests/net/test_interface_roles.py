@@ -95,13 +95,10 @@ def only_a_proxy():
     return document
 
 
-def test_a_service_counts_if_its_group_has_no_host():
-    assert verdict(only_a_proxy(), "sg-mute") == "blocked"
-
-
-def test_a_blocked_service_in_a_range_without_hosts_is_only_named():
-    assert verdict(only_a_proxy(), TASKS) != "blocked"
-    assert "do not count: eni-mute" in str(data_of(only_a_proxy(), "explain", TASKS))
+@pytest.mark.parametrize("client", [TASKS, "sg-mute"])
+def test_a_blocked_service_in_a_client_without_hosts_is_only_named(client):
+    assert verdict(only_a_proxy(), client) != "blocked"
+    assert "do not count: eni-mute" in str(data_of(only_a_proxy(), "explain", client))
 
 
 @pytest.mark.parametrize("fields", [PROXY, UNFLAGGED_CONTROL_PLANE], ids=["proxy", "control plane"])

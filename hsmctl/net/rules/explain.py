@@ -54,6 +54,7 @@ from hsmctl.net.rules.members import (
     had_pods,
     is_fully_visible,
     is_known_empty,
+    is_known_vacant,
     members_by_part,
     members_of_group,
     resolve_subnet_to_range,
@@ -82,6 +83,8 @@ class PathQuery:
     """The subnets of the cluster."""
     hsm_interfaces: frozenset[str] = frozenset()
     """The interface ids of all the cluster's HSMs, which never count as clients."""
+    expects_hosts: bool = False
+    """Whether a range without hosts is judged for its next ones, as a plan must, instead of getting a note."""
 
 
 def explain(
@@ -130,7 +133,9 @@ class _PairCheck:
             )
         members = members_of_group(self._snapshot, name, self._query.family, self._query.hsm_interfaces)
         if is_known_empty(self._snapshot, name, self._query.hsm_interfaces):
-            return self._unchecked_results(_empty_group_finding(name))
+            return self._with_bystanders(
+                self._unchecked_results(_no_hosts_finding(name, f"no host has {name} now.")), ()
+            )
         if not members:
             return self._unchecked_results(_no_members_finding(name, self._query.family))
         return self._with_bystanders(self._merge_results(self._check_members(members)), members)
@@ -141,6 +146,8 @@ class _PairCheck:
         In each part, the known interfaces are checked; if it has none, its first address stands for all. Parts that lie
         in a VPC but in none of its subnets (`is_unused`) are skipped, unless there are no others. So are the empty
         subnets of a range that only pods use, because a pod there would have its node's address too.
+
+        A range without any host raises no alarm, because nothing shows which subnets and addresses its hosts will use.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
@@ -151,7 +158,8 @@ class _PairCheck:
         by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
         all_members = [member for members in by_part.values() for member in members]
         if self._hsm and not all_members and had_pods(self._snapshot, self.client, cidr, self._hsm.vpc_id):
-            return self._unchecked_results(_no_pods_finding(self.client.name))
+            sentence = f"no pod runs in {self.client.name} now, and the path of a pod depends on its node."
+            return self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
         pod_vpc_ids = {member.vpc_id for member in all_members} if all(map(self._is_pod, all_members)) else set()
         vacancy = Invisible.UNUSED_PART if all_members else Invisible.NO_HOSTS
         results: dict[Cidr, tuple[PairResult, ...]] = {}
@@ -160,7 +168,17 @@ class _PairCheck:
                 results |= self._check_members(members)
             elif pod_vpc_ids.isdisjoint(subnet.vpc_id for subnet in self._snapshot.subnets_at(part.address)):
                 results[part] = self._check_empty_part(part, vacancy)
-        return self._with_bystanders(self._merge_results(results), all_members)
+        pairs = self._merge_results(results)
+        if self._is_false_alarm(pairs, cidr, parts):
+            sentence = f"no host is in {self.client.name} now. To check the path of a future host, give its address."
+            pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
+        return self._with_bystanders(pairs, all_members)
+
+    def _is_false_alarm(self, pairs: Sequence[PairResult], cidr: Cidr, parts: Sequence[Cidr]) -> bool:
+        """Return whether the results for a range report a fault that concerns no host."""
+        if self._query.expects_hosts or all(pair.visible_verdict is NetVerdict.REACHABLE for pair in pairs):
+            return False
+        return is_known_vacant(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
 
     def _nearest_members(self, part: Cidr, candidates: Sequence[Endpoint]) -> list[Endpoint]:
         """Return the members of a part that are meant if several VPCs have its addresses."""
@@ -363,13 +381,7 @@ def _blocked_services_finding(interface_ids: Sequence[str]) -> NetFinding:
     )
 
 
-def _empty_group_finding(group_id: str) -> NetFinding:
-    finding = _no_members_finding(group_id, 4)
-    return replace(finding, sentence=f"no host has {group_id} now.", invisible=Invisible.NO_HOSTS)
-
-
-def _no_pods_finding(name: str) -> NetFinding:
-    sentence = f"no pod runs in {name} now, and the path of a pod depends on its node."
+def _no_hosts_finding(name: str, sentence: str) -> NetFinding:
     finding = make_finding(FindingCode.CLIENT_NOT_FOUND, Direction.BOTH, sentence, evidence=(name,), fix="")
     return replace(finding, invisible=Invisible.NO_HOSTS)
 

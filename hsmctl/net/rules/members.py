@@ -1,8 +1,8 @@
 """Lists the hosts of a client that is a security group, a subnet or an address range.
 
 `explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members. The
-interface of an AWS service is one only in a group without hosts; otherwise it is a *bystander*, which decides nothing.
-A detached interface counts only if the client is its address.
+interface of an AWS service is a *bystander*, which decides nothing, unless it is a key store's in a group without
+hosts. A detached interface counts only if the client is its address.
 """
 
 from __future__ import annotations
@@ -31,19 +31,39 @@ def resolve_subnet_to_range(snapshot: Snapshot, client: Client, family: int) -> 
 def members_of_group(
     snapshot: Snapshot, group_id: str, family: int, hsm_interface_ids: Collection[str]
 ) -> list[Endpoint]:
-    """Return a security group's hosts, or else its services or gateways, with an address of this IP version."""
-    interfaces = [member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids]
-    roles = (InterfaceRole.HOST, InterfaceRole.SERVICE, InterfaceRole.GATEWAY)
-    members = next(filter(None, (_with_role(interfaces, role) for role in roles)), [])
+    """Return a security group's hosts, or else its key stores or gateways, with an address of this IP version."""
+    members = _senders_of_group(snapshot, group_id, hsm_interface_ids)
     return _client_endpoints(snapshot, ((member, member.address(family)) for member in members))
 
 
+def _senders_of_group(snapshot: Snapshot, group_id: str, hsm_interface_ids: Collection[str]) -> list[Interface]:
+    interfaces = [member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids]
+    hosts = _with_role(interfaces, InterfaceRole.HOST)
+    return hosts or _of_key_stores(interfaces) or _with_role(interfaces, InterfaceRole.GATEWAY)
+
+
 def is_known_empty(snapshot: Snapshot, group_id: str, hsm_interface_ids: Collection[str]) -> bool:
-    """Return whether a security group exists, all its interfaces were read, and none of them can connect."""
+    """Return whether a security group exists, all its interfaces were read, and none of them is a member."""
     if group_id not in snapshot.groups or snapshot.accounts.hides_members(group_id):
         return False
-    interfaces = (member for member in snapshot.members_of(group_id) if member.id not in hsm_interface_ids)
-    return snapshot.has_all_interfaces_of(group_id) and not any(member.role.can_connect for member in interfaces)
+    return snapshot.has_all_interfaces_of(group_id) and not _senders_of_group(snapshot, group_id, hsm_interface_ids)
+
+
+def is_known_vacant(
+    snapshot: Snapshot, client: Client, cidr: Cidr, parts: Sequence[Cidr], hsm_interface_ids: Collection[str]
+) -> bool:
+    """Return whether AWS shows every part of a range, and none has a host, a key store or a Client VPN endpoint.
+
+    A single address is never vacant, but lost.
+    """
+    subnets_by_part = [snapshot.subnets_at(part.address) for part in parts]
+    if cidr == cidr.address.host or not all(subnets_by_part):
+        return False
+    subnets = (subnet for subnets in subnets_by_part for subnet in subnets if client.vpc_id in ("", subnet.vpc_id))
+    if not all(is_fully_visible(snapshot, subnet) for subnet in subnets):
+        return False
+    in_range = [other for other in _in_range(snapshot, client, cidr) if other.id not in hsm_interface_ids]
+    return not (_senders_in_range(in_range) or _of_key_stores(in_range))
 
 
 def is_fully_visible(snapshot: Snapshot, subnet: Subnet) -> bool:
@@ -63,7 +83,7 @@ def members_by_part(
         members = [other for other in in_range if other.group_ids != ()]
     else:
         in_range = [other for other in in_range if other.role is not InterfaceRole.DETACHED]
-        members = _with_role(in_range, InterfaceRole.HOST) or [other for other in in_range if other.of_client_vpn]
+        members = _senders_in_range(in_range)
     service_subnet_ids: set[str] = set()
     if members:
         attached_ids = {name for attachment in snapshot.vpc_attachments or () for name in attachment.subnet_ids}
@@ -104,6 +124,15 @@ def _in_range(snapshot: Snapshot, client: Client, cidr: Cidr) -> list[Interface]
         and client.vpc_id in ("", snapshot.vpc_of(interface))
         and interface.address_in(cidr)
     ]
+
+
+def _senders_in_range(interfaces: Sequence[Interface]) -> list[Interface]:
+    gateways = _with_role(interfaces, InterfaceRole.GATEWAY)
+    return _with_role(interfaces, InterfaceRole.HOST) or [gateway for gateway in gateways if gateway.of_client_vpn]
+
+
+def _of_key_stores(interfaces: Sequence[Interface]) -> list[Interface]:
+    return [service for service in _with_role(interfaces, InterfaceRole.SERVICE) if service.may_be_of_kms]
 
 
 def _with_role(interfaces: Sequence[Interface], role: InterfaceRole) -> list[Interface]:
