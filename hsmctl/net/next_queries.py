@@ -442,7 +442,10 @@ class _Round:
             return True  # the appliance's interface may still be read
         if routed.instance_id:
             self._needed.add(NetworkKind.INTERFACES, region, SelectBy.BY_INSTANCE, routed.instance_id)
-        subnets = [self._snapshot.subnets.get(arm.subnet_id) for arm in self._snapshot.interfaces_beside(routed)]
+        arms = self._snapshot.interfaces_beside(routed)
+        for arm in arms:
+            self._needed.add_security_groups(arm, region)
+        subnets = [self._snapshot.subnets.get(arm.subnet_id) for arm in arms]
         are_unfinished = [self._follow_subnet(arm_subnet, destination) for arm_subnet in subnets]
         return any(are_unfinished)
 

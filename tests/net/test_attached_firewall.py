@@ -2,27 +2,17 @@
 
 import pytest
 from support.net.collected_networks import answers, collect
-from support.net.connectivity import deciding, row, scenario
-from support.net.network_rows import allowed, attachment, transit_route
+from support.net.connectivity import deciding, row
+from support.net.inspected_networks import FIREWALL, attached_firewall
+from support.net.network_rows import allowed, transit_route
 from support.net.network_world import SnapshotNetwork
 
 from hsmctl.net.rules.finding import FindingCode, Invisible
 
-FIREWALL = attachment("att-fw", "network-function", "firewall-1")
-
 
 @pytest.fixture
 def document():
-    """The routes of both VPCs lead to the firewall, whose own table leads on to them."""
-    document = scenario("transit")
-    snapshot = document["snapshot"]
-    association = {"TransitGatewayRouteTableId": "tgw-rtb-fw", "State": "associated"}
-    snapshot["TransitGatewayAttachments"].append(FIREWALL | {"Association": association})
-    tables = snapshot["TgwRoutes"]
-    tables["tgw-rtb-fw"] = tables["tgw-rtb-1"]
-    tables["tgw-rtb-1"] = [transit_route("0.0.0.0/0", FIREWALL)]
-    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"] = [allowed(cidrs=["10.1.0.0/16"])]
-    return document
+    return attached_firewall()
 
 
 def check(document):
@@ -61,3 +51,8 @@ def test_a_rule_by_group_does_not_match_behind_the_firewall(document):
         entry.setdefault("Options", {})["SecurityGroupReferencingSupport"] = "enable"
     row(document, "SecurityGroups", "sg-hsm")["IpPermissions"] = [allowed(groups=["sg-c"])]
     assert check(document).verdict == "blocked"
+
+
+def test_a_firewall_without_a_table_is_not_given_the_one_that_leads_back_to_it(document):
+    row(document, "TransitGatewayAttachments", "att-fw")["Association"] = None
+    assert check(document).primary.only_shows_details

@@ -3,23 +3,23 @@
 from __future__ import annotations
 
 import pytest
-from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.connectivity import Document, ask, codes, deciding, finding, row
+from support.net.inspected_networks import (
+    admit_only,
+    appliance_with_tunnel,
+    appliance_with_two_arms,
+    behind_nat,
+    inspected,
+    with_appliance,
+)
 from support.net.network_rows import (
     ANYWHERE,
-    acl,
-    allowed,
-    attachment,
     entry,
-    interface,
     route,
-    subnet,
-    table,
-    transit_route,
-    vpc,
-    vpc_attachment,
 )
 from support.net.network_world import collected
-from support.net.printed_commands import run_fixes
+from support.net.other_networks import add_partner
+from support.net.printed_commands import run_command, run_fixes
 
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode, PairResult
@@ -27,31 +27,6 @@ from hsmctl.net.rules.finding import FindingCode, PairResult
 
 def as_collected(document: Document, hsm: int = 0) -> PairResult:
     return explain(load(collected(document).document)).pairs[hsm]
-
-
-def admit_only(document: Document, cidr: str) -> None:
-    row(document, "SecurityGroups", "sg-hsm")["IpPermissions"] = [allowed(cidrs=[cidr])]
-
-
-def behind_nat(kind: str = "private", addresses: tuple[str, ...] = ("10.1.9.9",)) -> Document:
-    """`peering`; the client sends everything to nat-1, and the HSMs route and admit only its subnet."""
-    document = scenario("peering")
-    snapshot = document["snapshot"]
-    snapshot["Subnets"].append(subnet("sn-nat", "vpc-c", "10.1.9.0/24"))
-    snapshot["NetworkAcls"].append(acl("acl-nat", "vpc-c", ["sn-nat"]))
-    client_vpc = row(document, "Vpcs", "vpc-c")
-    snapshot["RouteTables"].append(table("rtb-nat", client_vpc, ["sn-nat"], route("10.0.0.0/16", "pcx-1"), main=False))
-    row(document, "RouteTables", "rtb-c")["Routes"][-1] = {
-        "DestinationCidrBlock": ANYWHERE,
-        "NatGatewayId": "nat-1",
-        "State": "active",
-        "Origin": "CreateRoute",
-    }
-    row(document, "RouteTables", "rtb-h")["Routes"][-1] = route("10.1.9.0/24", "pcx-1")
-    gateway = {"NatGatewayId": "nat-1", "SubnetId": "sn-nat", "VpcId": "vpc-c", "ConnectivityType": kind}
-    snapshot["NatGateways"] = [gateway | {"NatGatewayAddresses": [{"PrivateIp": address} for address in addresses]}]
-    admit_only(document, "10.1.9.0/24")
-    return document
 
 
 @pytest.mark.parametrize("kind", ["private", "public"])
@@ -148,36 +123,6 @@ def test_an_unread_gateway_has_its_own_reason(gateways, holes, reason) -> None:
     assert finding(ask(document), FindingCode.PERMISSION_GAP).sentence.endswith(f"not checked. Reason: {reason}.")
 
 
-def inspected(appliance_mode: str = "enable") -> Document:
-    """`transit`; the gateway sends everything through a firewall with endpoints in two zones."""
-    document = scenario("transit")
-    snapshot = document["snapshot"]
-    firewall_vpc = vpc("vpc-f", "100.64.0.0/16", "2600:cc::/56")
-    snapshot["Vpcs"].append(firewall_vpc)
-    snapshot["VpcEndpoints"] = []
-    for zone in (1, 2):
-        for name, third, target in ((f"sn-ft{zone}", zone, f"vpce-{zone}"), (f"sn-f{zone}", 10 + zone, "tgw-1")):
-            snapshot["Subnets"].append(subnet(name, "vpc-f", f"100.64.{third}.0/28", f"use1-az{zone}"))
-            snapshot["NetworkAcls"].append(acl(f"acl-{name}", "vpc-f", [name]))
-            snapshot["RouteTables"].append(
-                table(f"rtb-{name}", firewall_vpc, [name], route(ANYWHERE, target), main=False)
-            )
-        snapshot["VpcEndpoints"].append(
-            {"VpcEndpointId": f"vpce-{zone}", "VpcId": "vpc-f", "SubnetIds": [f"sn-f{zone}"]}
-        )
-    firewall = attachment("att-f", "vpc", "vpc-f")
-    firewall["Association"]["TransitGatewayRouteTableId"] = "tgw-rtb-f"
-    snapshot["TransitGatewayAttachments"].append(firewall)
-    snapshot["TransitGatewayVpcAttachments"].append(vpc_attachment("att-f", "vpc-f", ["sn-ft1", "sn-ft2"]))
-    snapshot["TransitGatewayVpcAttachments"][-1]["Options"]["ApplianceModeSupport"] = appliance_mode
-    snapshot["TgwRoutes"] = {
-        "tgw-rtb-f": snapshot["TgwRoutes"]["tgw-rtb-1"],
-        "tgw-rtb-1": [transit_route(ANYWHERE, firewall)],
-    }
-    snapshot["TgwPropagations"] = {"tgw-rtb-f": ["att-h", "att-c"], "tgw-rtb-1": []}
-    return document
-
-
 def test_only_the_rules_of_a_firewall_are_unknown() -> None:
     pair = as_collected(inspected(), hsm=1)
     assert (pair.verdict, deciding(pair)) == ("unknown", {FindingCode.RT_MIDDLEBOX})
@@ -192,18 +137,6 @@ def test_a_missing_route_behind_the_firewall_blocks() -> None:
     assert (pair.verdict, pair.primary.code) == ("blocked", FindingCode.TGW_PROPAGATION_MISSING)
 
 
-def with_appliance(*arms: str) -> Document:
-    """`inspected`, but the firewall is an instance with an interface in each of these subnets."""
-    document = inspected()
-    for index, subnet_id in enumerate(arms):
-        address = row(document, "Subnets", subnet_id)["CidrBlock"].replace("0/28", "6")
-        arm = interface(f"eni-fw{index}", subnet_id, address, "sg-c", check=False)
-        document["snapshot"]["NetworkInterfaces"].append(arm | {"Attachment": {"InstanceId": "i-fw"}})
-    for zone in (1, 2):
-        row(document, "RouteTables", f"rtb-sn-ft{zone}")["Routes"][-1] = route(ANYWHERE, "eni-fw0")
-    return document
-
-
 def is_only_a_note(document: Document) -> bool:
     return all(finding.invisible for finding in as_collected(document).findings if finding.decides)
 
@@ -212,10 +145,45 @@ def test_only_the_rules_of_an_appliance_are_unknown() -> None:
     assert is_only_a_note(with_appliance("sn-f1"))
 
 
-def test_a_missing_route_behind_an_appliance_is_no_note() -> None:
+def test_a_missing_route_behind_an_appliance_is_named() -> None:
     document = with_appliance("sn-f1")
     del document["snapshot"]["TgwRoutes"]["tgw-rtb-f"][0]
-    assert not is_only_a_note(document)
+    assert as_collected(document).primary.code is FindingCode.TGW_NO_ROUTE
+
+
+@pytest.mark.parametrize("rules", ["IpPermissions", "IpPermissionsEgress"])
+def test_the_fix_opens_the_group_of_the_appliance(rules: str) -> None:
+    document = with_appliance("sn-f1")
+    row(document, "SecurityGroups", "sg-fw")[rules] = []
+    problem = as_collected(document).primary
+    assert problem.code is FindingCode.SG_APPLIANCE_NO_MATCH
+    run_command(document, problem.fix)
+    assert is_only_a_note(document)
+
+
+def test_the_fix_for_a_lost_route_goes_to_the_arm_that_does_not_loop() -> None:
+    document = appliance_with_two_arms()
+    row(document, "RouteTables", "rtb-out")["Routes"].pop()
+    row(document, "RouteTables", "rtb-in")["Routes"].append(route("10.0.0.0/16", "eni-in"))
+    assert "create-route --route-table-id rtb-out " in as_collected(document).primary.fix
+
+
+def test_a_stopped_appliance_blocks() -> None:
+    document = with_appliance("sn-f1")
+    document["snapshot"]["Instances"] = [{"InstanceId": "i-fw", "State": {"Name": "stopped"}}]
+    assert ask(document).primary.sentence.endswith("it is stopped.")
+
+
+def test_an_appliance_that_was_not_read_is_no_note() -> None:
+    document = with_appliance("sn-f1")
+    document["snapshot"]["NetworkInterfaces"].pop()
+    assert ask(document).visible_verdict == "unknown"
+
+
+def test_an_appliance_may_have_a_tunnel_beside_the_vpn_of_another_site() -> None:
+    document = appliance_with_tunnel()
+    row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = [{"GatewayId": "vgw-1"}]
+    assert is_only_a_note(add_partner(document))
 
 
 def test_an_appliance_may_send_through_another_interface() -> None:

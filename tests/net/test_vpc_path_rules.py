@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.inspected_networks import add_arm, appliance_in_one_vpc
 
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetVerdict
 
@@ -100,7 +101,9 @@ def test_a_firewall_endpoint_is_unknown() -> None:
 
 
 def test_an_appliance_in_only_one_direction_degrades() -> None:
-    pair = ask(scenario("appliance-on-the-way"))
+    document = appliance_in_one_vpc()
+    row(document, "RouteTables", "rtb-sn-h1")["Routes"].pop()
+    pair = ask(document)
     assert finding(pair, FindingCode.ASYMMETRIC_PATH).severity == "degraded"
     assert [hop.kind for hop in pair.forward.hops].count(HopKind.APPLIANCE) == 1
 
@@ -255,6 +258,7 @@ def test_ipv6_uses_its_own_routes() -> None:
 
 def test_a_gateway_route_table_can_send_incoming_packets_through_an_appliance() -> None:
     document = scenario("vpn")
+    add_arm(document, "fw", "vpc-h", "10.0.20.0/28")
     document["snapshot"]["RouteTables"].append(
         {
             "RouteTableId": "rtb-edge",

@@ -60,11 +60,18 @@ class FirewallEndpoint:
 
     id: str
     subnet_id: str
+    state: str
 
     @classmethod
     def read(cls, row: Row) -> FirewallEndpoint:
-        """Parse a row of DescribeVpcEndpoints."""
-        return cls(id=row.need("VpcEndpointId"), subnet_id=next(iter(row.texts("SubnetIds")), ""))
+        """Parse a row of DescribeVpcEndpoints. The API reference capitalizes the states, and the answers do not."""
+        subnet_id = next(iter(row.texts("SubnetIds")), "")
+        return cls(id=row.need("VpcEndpointId"), subnet_id=subnet_id, state=row.text("State").lower())
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether its state lets it forward packets."""
+        return self.state in ("", "available", "partial")
 
 
 def source_rewritten_finding(gateway: NatGateway, sender: Endpoint) -> NetFinding:

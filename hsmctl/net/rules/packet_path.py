@@ -4,25 +4,25 @@
 then evaluates it. The path also tracks whether security group rules that name the sender's group can still match at its
 end.
 
-A path is followed once for a client and an HSM. Only network ACLs depend on ports, so they are stored as "crossings"
-and checked later, once for each port. A problem does not end the path: what follows is checked as if packets could
-pass, so that one check shows every problem.
+A path is followed once for a client and an HSM. Only network ACLs and an appliance's security groups depend on ports,
+so they are stored as "crossings" and "openings", and checked later, once for each port. A problem does not end the
+path: what follows is checked as if packets could pass, so that one check shows every problem.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
-from hsmctl.net.rules.endpoint import Endpoint, Subnet
+from hsmctl.net.rules.endpoint import Endpoint, Interface, Subnet
 from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
 from hsmctl.net.rules.middleboxes import NAT_PORTS
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.on_premises import SiteGateway, SiteLinks, check_gateway_links, possible_gateways
 from hsmctl.net.rules.route import Route
-from hsmctl.net.rules.security_group import GroupReferences
+from hsmctl.net.rules.security_group import GroupReferences, Opening, check_passage
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import VpcAttachment
 
@@ -54,6 +54,8 @@ class PathStep:
     leads_to: str = ""
     findings: list[NetFinding] = field(default_factory=list)
     crossing: Crossing | None = None
+    openings: list[Opening] = field(default_factory=list)
+    """The request as the security groups of an appliance see it, on its way in and out."""
 
 
 class PacketPath:
@@ -183,6 +185,27 @@ class PacketPath:
                 ports=NAT_PORTS if self.destination.is_gateway else None,
             )
 
+    def pass_groups(self, appliance: Interface, *, egress: bool) -> None:
+        """Add an appliance's security groups to the current hop. They are stateful, so replies need no rule."""
+        if self.direction is Direction.RETURN or self.has_unknown_source or not appliance.addresses:
+            return
+        if appliance.group_ids == ():  # only AWS's own devices have none
+            return
+        subnet = self.snapshot.subnets.get(appliance.subnet_id)
+        near = Endpoint(name=appliance.id, address=appliance.addresses[0], interface=appliance, subnet=subnet)
+        far = self.destination if egress else self.flow.source
+        references = GroupReferences() if egress else self.references
+        self.steps[-1].openings.append(Opening(egress=egress, near=near, far=far, port=0, references=references))
+
+    def branch(self) -> PacketPath:
+        """Return an empty path from the current hop, on which a way can be tried without changing this one."""
+        branch = PacketPath(self.snapshot, self.flow)
+        branch.add_hop(self.steps[-1].kind, self.steps[-1].id)
+        branch.via = set(self.via)
+        branch.left_subnets = set(self.left_subnets)
+        branch.has_unknown_source = self.has_unknown_source
+        return branch
+
     def limit_references(self, references: GroupReferences) -> None:
         """Record how a hop restricts security group rules that name the other end's group.
 
@@ -231,7 +254,7 @@ class PacketPath:
 
     @property
     def findings(self) -> Iterator[NetFinding]:
-        """All findings so far, in the order of the path, without those of ACLs."""
+        """All findings so far, in the order of the path, without those that depend on ports."""
         return (finding for step in self.steps for finding in step.findings)
 
     @property
@@ -240,11 +263,15 @@ class PacketPath:
         return any(finding.blocks for finding in self.findings)
 
     def hops_for_ports(self, span: PortRange) -> Iterator[CheckedHop]:
-        """Yield every hop with its findings, evaluating the network ACLs for these ports."""
+        """Yield every hop with its findings, evaluating the network ACLs and security groups for these ports."""
         for step in self.steps:
             findings = tuple(step.findings)
             if step.crossing is not None:
                 denial = check_crossing(step.crossing, step.crossing.ports or span, self.direction)
+                if denial is not None:
+                    findings += (denial,)
+            for opening in step.openings:
+                denial = check_passage(replace(opening, port=span[0]), self.snapshot.groups)
                 if denial is not None:
                     findings += (denial,)
             yield make_hop(step.kind, step.id, findings, step.leads_to), findings

@@ -142,6 +142,12 @@ def source_dest_check(interface_id: str, direction: Direction) -> NetFinding:
     )
 
 
+def device_out_of_service(identifier: str, state: str, details: AwsCommand, direction: Direction) -> NetFinding:
+    """Report a route's target whose own state keeps it from forwarding packets."""
+    sentence = f"{identifier} is a route's target but forwards nothing: it is {state}."
+    return make_finding(FindingCode.RT_BLACKHOLE, direction, sentence, evidence=(identifier,), fix=details)
+
+
 def middlebox(identifier: str, kind: str, direction: Direction) -> NetFinding:
     """Report an appliance or a firewall on the path; no AWS API shows what it does with a packet."""
     sentence = f"the path runs through {identifier} ({kind}), whose rules are not visible."

@@ -132,6 +132,14 @@ def check_opening(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetF
     )
 
 
+def check_passage(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
+    """Check the groups of an appliance. A denial has its own code, because admitting a client does not repair it."""
+    finding = check_opening(opening, groups)
+    if finding is not None and finding.blocks:
+        return replace(finding, code=FindingCode.SG_APPLIANCE_NO_MATCH)
+    return finding
+
+
 def check_stale_references(opening: Opening, groups: Mapping[str, SecurityGroup]) -> NetFinding | None:
     """Return a warning if an inbound rule names a group across a deleted peering (EC2 `PeeringStatus`)."""
     for group_id in opening.near.group_ids or ():

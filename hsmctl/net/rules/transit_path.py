@@ -269,10 +269,19 @@ def _blackhole_findings(path: PacketPath, gateway_id: str, table_id: str, route:
 
 
 def _table_to_associate(path: PacketPath, attachment: Attachment) -> str:
-    """Return the table that all other attachments use, apart from inspection VPCs; empty if there are several."""
+    """Return the table that all other attachments use, apart from firewalls; empty if there are several.
+
+    An attached firewall gets none, because that table would send its packets back to it.
+    """
     snapshot = path.snapshot
     others = snapshot.attachments_of(attachment.gateway_id)
-    firewalls = [other for other in others if snapshot.inspects(other.gateway_id, other.resource_id)]
+    firewalls = [
+        other
+        for other in others
+        if other.kind == FIREWALL_KIND or snapshot.inspects(other.gateway_id, other.resource_id)
+    ]
+    if attachment.kind == FIREWALL_KIND:
+        return ""
     table_ids = {other.table_id for other in others if other.table_id and other not in firewalls}
     return table_ids.pop() if len(table_ids) == 1 else ""
 

@@ -15,9 +15,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from hsmctl.host.rules.probe import PORTS
+from hsmctl.net.rules.acl import ephemeral_ports
 from hsmctl.net.rules.endpoint import Interface, Subnet
-from hsmctl.net.rules.finding import OUTAGES, Direction, HopKind, Invisible, NetFinding, verdict_of
+from hsmctl.net.rules.finding import (
+    OUTAGES,
+    Direction,
+    FindingCode,
+    HopKind,
+    Invisible,
+    NetFinding,
+    aws_command,
+    verdict_of,
+)
 from hsmctl.net.rules.fix_trial import withhold_fix
+from hsmctl.net.rules.interface_roles import InterfaceRole
 from hsmctl.net.rules.middleboxes import NatGateway, source_rewritten_finding, unknown_regional_source_finding
 from hsmctl.net.rules.missing_data import not_read_finding, other_account_finding
 from hsmctl.net.rules.on_premises import SiteGateway, gateways_for_fix
@@ -29,6 +41,7 @@ from hsmctl.net.rules.route_findings import (
     ambiguous_prefix_lists,
     check_route_state,
     core_network,
+    device_out_of_service,
     encryption_enforced,
     local_route_captures,
     middlebox,
@@ -146,6 +159,9 @@ def _path_without_gateway(snapshot: Snapshot, flow: PacketFlow, reply: PacketPat
     if reply.unmodelled:
         path.add_hop(HopKind.APPLIANCE, reply.unmodelled)
         path.add_findings(*(finding for finding in reply.findings if reply.unmodelled in finding.evidence))
+        if appliance := snapshot.interface_named(reply.unmodelled):
+            _leave_appliance(path, appliance)
+            return path
     else:
         path.add_hop(HopKind.VPN_GATEWAY, flow.destination.vpc_id)
         path.add_findings(*(finding for finding in reply.findings if finding.direction is Direction.BOTH))
@@ -337,39 +353,84 @@ def _may_cross_direct_connect(path: PacketPath, vpc_id: str) -> bool:
     return vpc_id in vpc_ids and (path.destination.vpc_id in vpc_ids or not missing_route_target(path, vpc_id))
 
 
-def _has_gateway_route(path: PacketPath, vpc_id: str) -> bool:
-    """Return whether any table of the VPC sends the packet to a gateway, or would while its link is up."""
+def _may_have_tunnel(path: PacketPath, vpc_id: str) -> bool:
+    """Return whether an appliance may be the VPC's only link to a destination outside AWS.
+
+    It is not if a gateway serves that address, or a table of the VPC sends it to one, or would while its link is up.
+    """
+    if path.destination.vpc_id:
+        return False
     tables = [table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id]
     choices = filter(None, (choose_route(table, path.destination.address) for table in tables))
-    to_gateway = any(choice.route.kind in (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY) for choice in choices)
-    return to_gateway or any(table.propagating for table in tables)
+    if any(choice.route.kind in (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY) for choice in choices):
+        return False
+    answers = {links.serves for links in path.possible_gateways().values()}
+    if any(table.propagating for table in tables):
+        return answers == {Serves.NO}
+    return Serves.YES not in answers
 
 
 def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
-    """Follow a packet to an appliance, which decides itself where it sends it, and through which interface."""
+    """Follow a packet into an appliance, and on from its subnet, unless it may leave through a tunnel."""
     interface = path.snapshot.interface_named(route.target)
-    appliance_id = interface.id if interface else route.target
-    path.add_hop(HopKind.APPLIANCE, appliance_id, via=True)
-    if not _has_gateway_route(path, subnet.vpc_id):  # it may have a tunnel of its own
-        path.unmodelled = appliance_id
-    if interface is not None and interface.source_dest_check:
-        path.add_findings(source_dest_check(interface.id, path.direction))
-    _pass_unknown_device(path, route, is_rest_known=bool(path.unmodelled) or _has_way_on(path, interface))
-    _enter_destination_subnet(path)
+    appliance_subnet = path.snapshot.subnets.get(interface.subnet_id) if interface else None
+    if appliance_subnet is not None and appliance_subnet.id not in path.left_subnets:
+        path.cross_subnet_border((appliance_subnet,), egress=False)
+    path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, interface) if interface else route.target, via=True)
+    if _may_have_tunnel(path, subnet.vpc_id):
+        path.unmodelled = path.steps[-1].id
+    if interface is not None:
+        path.add_findings(*_check_appliance(path, interface))
+        path.pass_groups(interface, egress=False)
+    _pass_unknown_device(path, route)
+    if interface is None or appliance_subnet is None:
+        if route.kind is TargetKind.INTERFACE:
+            path.add_findings(_unread_device_finding(path, "NetworkInterfaces", subnet, route))
+        _enter_destination_subnet(path)
+    elif not path.unmodelled:
+        _leave_appliance(path, interface)
 
 
-def _has_way_on(path: PacketPath, interface: Interface | None) -> bool:
-    """Return whether the routes from any subnet of an appliance lead to the destination."""
-    if interface is None:
-        return False
-    arms = path.snapshot.interfaces_beside(interface)
-    for subnet in filter(None, (path.snapshot.subnets.get(arm.subnet_id) for arm in arms)):
-        rest = PacketPath(path.snapshot, path.flow)
-        rest.left_subnets = set(path.left_subnets)
-        _leave_subnet(rest, subnet)
-        if all(finding.invisible for finding in rest.findings if finding.decides):
-            return True
-    return False
+def _appliance_id(snapshot: Snapshot, interface: Interface) -> str:
+    """Return a name that is the same for request and reply, which may enter through different interfaces."""
+    return interface.instance_id if len(snapshot.interfaces_beside(interface)) > 1 else interface.id
+
+
+def _check_appliance(path: PacketPath, interface: Interface) -> Iterator[NetFinding]:
+    """Yield what keeps an interface from forwarding, whatever its rules."""
+    instance = (path.snapshot.instances or {}).get(interface.instance_id)
+    details = aws_command("ec2", "describe-network-interfaces", "--network-interface-ids", interface.id)
+    if interface.role is InterfaceRole.DETACHED:
+        yield device_out_of_service(interface.id, "detached", details, path.direction)
+    elif instance is not None and instance.state not in ("", "running"):
+        yield device_out_of_service(instance.id, instance.state, details, path.direction)
+    if interface.source_dest_check:
+        yield source_dest_check(interface.id, path.direction)
+
+
+def _leave_appliance(path: PacketPath, interface: Interface) -> None:
+    """Go on through the best of an appliance's interfaces, because only its own rules say which it uses."""
+    arms = [arm for arm in path.snapshot.interfaces_beside(interface) if arm.subnet_id in path.snapshot.subnets]
+    if len(arms) > 1:
+        arms.sort(key=lambda arm: _rank_arm(path, arm))
+    if arms:
+        _leave_arm(path, arms[0])
+
+
+def _leave_arm(path: PacketPath, arm: Interface) -> None:
+    path.add_findings(*(finding for finding in _check_appliance(path, arm) if finding not in path.steps[-1].findings))
+    path.pass_groups(arm, egress=True)
+    _leave_subnet(path, path.snapshot.subnets[arm.subnet_id])
+
+
+def _rank_arm(path: PacketPath, arm: Interface) -> tuple[int, bool, int]:
+    """Rank the way out through an interface, lowest first. One that leads back to the appliance is hardly meant."""
+    rest = path.branch()
+    _leave_arm(rest, arm)
+    ports = (PORTS[0], PORTS[0]) if path.direction is Direction.FORWARD else ephemeral_ports("linux")
+    findings = (finding for _, of_hop in rest.hops_for_ports(ports) for finding in of_hop)
+    faults = [finding for finding in findings if finding.decides and not finding.invisible]
+    return verdict_of(faults).rank, any(fault.code is FindingCode.RT_LOOP for fault in faults), len(faults)
 
 
 def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
@@ -379,6 +440,9 @@ def _follow_firewall(path: PacketPath, subnet: Subnet, route: Route) -> None:
     if endpoint_subnet is not None:
         path.cross_subnet_border((endpoint_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, route.target, via=True)
+    if endpoint is not None and not endpoint.is_usable:
+        details = aws_command("ec2", "describe-vpc-endpoints", "--vpc-endpoint-ids", endpoint.id)
+        path.add_findings(device_out_of_service(endpoint.id, endpoint.state, details, path.direction))
     _pass_unknown_device(path, route)
     if endpoint_subnet is None:
         path.add_findings(_unread_device_finding(path, "VpcEndpoints", subnet, route))
@@ -434,14 +498,14 @@ def _regional_nat_finding(path: PacketPath, gateway: NatGateway) -> NetFinding:
 
 
 def _unread_device_finding(path: PacketPath, section: str, subnet: Subnet, route: Route) -> NetFinding:
-    """Report a NAT gateway or endpoint that was not read; in a shared VPC only the owner sees them."""
+    """Report a NAT gateway, endpoint or appliance that was not read; in a shared VPC only the owner sees them."""
     if path.snapshot.is_shared(subnet.vpc_id):
         return other_account_finding(route.kind, route.target, path.direction)
     return not_read_finding(section, f"the subnet and address of {route.target}", path.direction)
 
 
-def _pass_unknown_device(path: PacketPath, route: Route, *, is_rest_known: bool = True) -> None:
-    """Pass a device whose rules are unknown. They are the only doubt if the rest of the path is known.
+def _pass_unknown_device(path: PacketPath, route: Route) -> None:
+    """Pass a device whose rules are unknown.
 
     An appliance or a firewall hides the sender, so security group rules that name a group stop matching. That is not
     assumed for a route target of an unknown kind.
@@ -451,7 +515,7 @@ def _pass_unknown_device(path: PacketPath, route: Route, *, is_rest_known: bool 
     if route.kind is TargetKind.OTHER:
         path.add_findings(finding)
         return
-    path.add_findings(replace(finding, invisible=Invisible.FIREWALL) if is_rest_known else finding)
+    path.add_findings(replace(finding, invisible=Invisible.FIREWALL))
     path.limit_references(
         GroupReferences(ingress=False, egress=False, broken_at=identifier, why="hides the source address")
     )

@@ -42,6 +42,7 @@ _ON_PREMISES_LINKS = (HopKind.VPN, HopKind.DIRECT_CONNECT, HopKind.CLIENT_VPN)
 _FAULT_TEXTS = {
     FindingCode.SG_EGRESS_NO_MATCH: "no outbound rule",
     FindingCode.SG_INGRESS_NO_MATCH: "no inbound rule",
+    FindingCode.SG_APPLIANCE_NO_MATCH: "its security group denies",
     FindingCode.NACL_FWD_EGRESS_DENY: "denies outbound",
     FindingCode.NACL_RET_EGRESS_DENY: "denies outbound",
     FindingCode.NACL_FWD_INGRESS_DENY: "denies inbound",
