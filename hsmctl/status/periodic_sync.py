@@ -27,12 +27,17 @@ from hsmctl.password.places import PasswordPlaces
 from hsmctl.state.recall import recall
 from hsmctl.state.rules.observation import Observation, Subject, Topic, Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.status.rules.key_check import needs_key_check
-from hsmctl.sync.checking.check_sources import is_only_counted
+from hsmctl.status.rules.key_check import needs_key_check, why_not_listed
+from hsmctl.sync.checking.check_sources import is_only_counted, required_users
 from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.checking.request import Requirements
-from hsmctl.sync.rules.checking.required_keys import RequiredUsers, last_sufficient_check, settled_exit
+from hsmctl.sync.rules.checking.required_keys import (
+    RequiredUsers,
+    last_sufficient_check,
+    settled_exit,
+    unaccepted_users,
+)
 from hsmctl.sync.rules.checking.result import EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import SyncSeverity
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
@@ -67,7 +72,7 @@ class PeriodicSyncChecks(Service):
         require_keys: bool = False,
         reports_failures: bool = False,
     ) -> Iterator[str]:
-        """Check the clusters that are due, and yield a message for each check that could not run or was incomplete.
+        """Check the clusters that are due, and yield a message for each check that could not run, or does not count.
 
         Args:
             every: The interval after which a cluster is due again.
@@ -167,11 +172,22 @@ class PeriodicSyncChecks(Service):
             result = self.use(SyncChecks).check_unattended(cluster, Requirements(listed_keys=require_keys), deadline)
         if require_keys:
             self.results[cluster.cluster_id] = result
-        if reports_failures and settled_exit(result.report) is not ExitCode.OK:
+        has_passed = settled_exit(result.report) is ExitCode.OK
+        if reports_failures and not has_passed:
             yield f"the sync check of {cluster.cluster_id} did not pass: {_failure_reasons(result.report)}"
         for user in named_users:
             if user not in stored_users:
                 yield f"the sync check of {cluster.cluster_id} left out {user}: its password is not stored"
+        if has_passed and (why := self._why_not_counted(cluster, result.report, named_users)):
+            yield f"the sync check of {cluster.cluster_id} passed, but does not count as a key check. " + why
+
+    def _why_not_counted(self, cluster: Cluster, report: CoverageReport, named_users: Sequence[str]) -> str:
+        """Return whose keys a check has left out, apart from the named and the accepted users; empty if nobody's."""
+        accepted = required_users(self.connection.context_of(cluster)).accepted
+        unlisted_users = report.observation.unlisted_users if report.observation else ()
+        if users := unaccepted_users(unlisted_users, {*accepted, *map(str.lower, named_users)}):
+            return why_not_listed(users, self.use(PasswordPlaces).section(cluster.cluster_id))
+        return ""
 
     def _needs_no_login(self, cluster: Cluster, deadline: float) -> bool:
         """Return whether the settings accept counting the keys of every crypto user that the client host reports."""

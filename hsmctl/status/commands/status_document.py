@@ -215,7 +215,7 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
         return ""
     unread_certificate_kinds = {kind for status in statuses if status.facts for kind in unread_kinds(status.facts)}
     if every_check:
-        sentences = [_unlisted_keys_note(statuses)]
+        sentences = [_unchecked_paths_note(statuses), _unlisted_keys_note(statuses)]
         # Most clusters have none of these, and no check of health reads them. `-o wide` says how to.
         unread_certificate_kinds -= {CertificateKind.STORED, CertificateKind.INTEGRATION}
         if unread_certificate_kinds:
@@ -227,7 +227,15 @@ def _skipped_checks_note(statuses: Sequence[ClusterStatus], *, host: bool, every
         skipped += " and some certificates"
     only_counted = "keys" if host else "keys and users"
     last_sentence = f"Skipped {skipped}, and only counted {only_counted} (add --all)"
-    return ". ".join((*_stopped_host_notes(statuses), last_sentence))
+    return ". ".join(filter(None, (*_stopped_host_notes(statuses), _unchecked_paths_note(statuses), last_sentence)))
+
+
+def _unchecked_paths_note(statuses: Sequence[ClusterStatus]) -> str:
+    """Name the clients whose settings do not say where their traffic comes from."""
+    names = {name: None for status in statuses if status.facts for name in status.facts.unchecked_clients}
+    if not names:
+        return ""
+    return f"Did not check the network path of {list_names(list(names))} (no source is set)"
 
 
 def _backing_keys_note(statuses: Sequence[tuple[RegionReader, ClusterStatus]]) -> str:

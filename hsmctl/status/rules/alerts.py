@@ -299,8 +299,8 @@ MONITORING_ALERTS = (
         comment=f'The longest time without a key check is in the rule above that records cause="{UNCHECKED}".',
         expression=_select_cause(UNCHECKED),
         summary=f"{_NAME}: The keys of a cluster are not checked",
-        description=f"{_CLUSTER}:\nno recent check has listed its keys. The log of {_EXPORTER} says why a check fails."
-        "\nNext: " + _command("sync check"),
+        description=f"{_CLUSTER}:\nno recent check has listed the keys of every crypto user. The log of {_EXPORTER}"
+        " says why.\nNext: " + _command("sync check"),
         after="15m",
     ),
     MonitoringAlert(

@@ -103,6 +103,8 @@ class Facts:
     """The names of the clients that the settings assign to this cluster."""
     context_clients: frozenset[str] = frozenset()
     """The names of the clients of all clusters in the context."""
+    sourceless_clients: tuple[str, ...] = ()
+    """The cluster's clients whose settings lack `source`, so that their network paths cannot be checked."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
     has_stored_password: bool = True
@@ -229,6 +231,11 @@ class Facts:
             has_stored_password=self.has_stored_password,
             section=self.section,
         )
+
+    @property
+    def unchecked_clients(self) -> tuple[str, ...]:
+        """The clients without a source, if the cluster has HSMs that they should reach."""
+        return self.sourceless_clients if self.cluster.hsms and not self.cluster.is_temporary else ()
 
     def has_hosts_beside(self, client: str) -> bool:
         """Return whether a client is one of several hosts of the cluster."""

@@ -8,10 +8,12 @@ them.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
@@ -99,7 +101,7 @@ def key_check_failure(
         return None
     age = key_check_age(status)
     if age is None or age > max_age:
-        return ExitCode.PARTIAL, _why_not_listed(status.facts)
+        return ExitCode.PARTIAL, _why_no_check_counts(status.facts)
     if result:
         return ExitCode.PARTIAL, result.report.headline
     return None
@@ -125,8 +127,13 @@ def _is_outage(problem: Problem) -> bool:
     return (problem.topic, problem.cause, problem.severity) == (StatusTopic.HSM, Cause.TOO_FEW, StatusSeverity.CRITICAL)
 
 
-def _why_not_listed(facts: Facts) -> str:
+def _why_no_check_counts(facts: Facts) -> str:
     for check in key_checks(facts.observations)[:1]:
         if users := unaccepted_users(check.unlisted_users, facts.accepted_users):
-            return f"{why_unaccepted(users)}; store a password, or run " + accept_command(users, facts.section)
+            return why_not_listed(users, facts.section)
     return "no recent check has listed the keys of every crypto user"
+
+
+def why_not_listed(users: Sequence[str], section: ClusterSection) -> str:
+    """Return the sentence that names the users whose keys keep a check from counting, with the two ways out."""
+    return f"{why_unaccepted(users)}; store a password, or run " + accept_command(users, section)

@@ -116,7 +116,7 @@ def families(collection: MetricsCollection, now: datetime) -> tuple[MetricFamily
         _family("hsmctl_hsm_token_keys", "Token keys on an HSM.", _hsm_count_series(regions, attrgetter("keys"))),
         _family("hsmctl_hsm_users", "Users on an HSM.", _hsm_count_series(regions, attrgetter("users"))),
         _family("hsmctl_not_asked", "A subject that no client host reported; always 1.", _not_asked_series(regions)),
-        _family("hsmctl_note_info", "What hsmctl can never see, in words; always 1.", _note_series(regions)),
+        _family("hsmctl_note_info", "What hsmctl cannot see of a path, in words; always 1.", _note_series(regions)),
         _family("hsmctl_finding_cause", "The code for the cause of a finding; always 1.", _cause_code_series(regions)),
         _family(
             "hsmctl_last_key_check_time_seconds",
@@ -379,10 +379,14 @@ def _unfinished_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
                 yield {**region.labels, **work_labels}, 1
 
 
-def _note_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
+def _note_series(regions: Sequence[RegionMetrics]) -> Iterator[Series]:
     for labels, finding in _labelled_findings(regions):
         if finding.is_note:
             yield {**labels, "topic": str(finding.topic), "about": finding.about, "what": what_is_wrong(finding)}, 1
+    for labels, status in _labelled_clusters(regions):
+        for client in status.facts.unchecked_clients if status.facts else ():
+            what = f"The network path of {client} is not checked, because it has no source"
+            yield {**labels, "topic": str(StatusTopic.REACH), "about": client, "what": what}, 1
 
 
 def _cause_code_series(regions: Iterable[RegionMetrics]) -> Iterator[Series]:
