@@ -30,7 +30,7 @@ from hsmctl.cluster.key_availability import availability_results, has_single_hsm
 from hsmctl.cluster.parked import ParkedClusters
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts
-from hsmctl.cluster.rules.host_tests import WHOLE_HOST, HostResults, retired_host
+from hsmctl.cluster.rules.host_tests import WHOLE_HOST, HostResults, is_of_component, retired_host
 from hsmctl.cluster.rules.planned_hosts import may_be_planned, with_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
 from hsmctl.cluster.successors import HsmHandover, Successors
@@ -56,6 +56,7 @@ from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.probe import NetProbes
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.certificate_list import CertificateStanding, standing_at
+from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.next_steps import unconnected_step
 from hsmctl.sync.rules.advice.situation import Situation
@@ -112,6 +113,7 @@ class ClientChecks(Service):
         """
         began = self.clock.now()
         self.use(ExpectedClients).remember(state)
+        state = self._with_lost_configurations(cluster, state)
         findings, accepted = self._collect_findings(cluster, state, connect_until)
         findings = (*findings, *self._expiry_findings(cluster, state, findings))
         if any(map(may_be_planned, findings)) and (planned := self.use(PlannedChanges).find(cluster, began)):
@@ -125,6 +127,16 @@ class ClientChecks(Service):
         if connect_until is not None:
             self._store_results(cluster, state, findings, accepted)
         return findings
+
+    def _with_lost_configurations(self, cluster: Cluster, state: ClientState) -> ClientState:
+        """Add the installed components that have an open problem, and no configuration any more."""
+        if not state.unconfigured:
+            return state
+        memory = recall_if_readable(self.connection.history, cluster.cluster_id, self.clock.now())
+        findings = [problem.finding for problem in unclosed_problems(memory.observations)]
+        of_host = [finding for finding in findings if finding.name == state.host]
+        lost = (other for other in state.unconfigured if any(is_of_component(stored, other.name) for stored in of_host))
+        return replace(state, components=(*state.components, *lost))
 
     def note_certificates(self, cluster: Cluster, state: ClientState) -> tuple[SeenCertificate, ...]:
         """Tell `status` which certificates a host presents to a cluster, and return them."""

@@ -79,9 +79,16 @@ def client_results(
         host=host,
         failed=failed,
         passed=passed,
+        present_hsms=[hsm.hsm_id for hsm in cluster.hsms] if any(map(_reaches_working_hsms, findings)) else (),
         replaced_topics=replaced_topics,
         has_untried_library=is_library_unseen(findings),
     )
+
+
+def _reaches_working_hsms(finding: ClientFinding) -> bool:
+    if (finding.component, finding.what) != (CLI, ClientAspect.CONNECTION) or finding.is_pending:
+        return False
+    return finding.level is FindingLevel.OK or (finding.level is FindingLevel.WARN and bool(finding.unhealthy_hsms))
 
 
 def _sentence(finding: ClientFinding) -> str:

@@ -21,7 +21,7 @@ from hsmctl.connection import Connection, Service
 from hsmctl.host.client_host import ClientHost
 from hsmctl.host.rules.probe import ProbeMethod, ProbePair, ProbeResult, ProbeTarget
 from hsmctl.net.rules.finding import NetVerdict
-from hsmctl.net.rules.past_probe import PastProbe, connections_to_store, past_probes, probes_to_store
+from hsmctl.net.rules.past_probe import PastProbe, connections_to_store, ended_failures, past_probes, probes_to_store
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import RECENT
@@ -85,6 +85,20 @@ class NetProbes(Service):
         cluster_results = [(pair, outcome) for pair, outcome in results if pair.client not in hosts_of_others]
         probes = probes_to_store(cluster_results, memory.observations, now)
         remember(history, cluster_id, memory, [probe.in_context(self.context.name, names) for probe in probes])
+        probed_ids = {pair.target.hsm_id for pair, _ in results}
+        failed = (probe for probe in past_probes(memory.observations) if probe.verdict is not NetVerdict.REACHABLE)
+        if results and any(probe.hsm_id not in probed_ids for probe in failed):
+            self._end_outlasting_failures(cluster_id)
+
+    def _end_outlasting_failures(self, cluster_id: str) -> None:
+        try:
+            cluster = self.account.cluster(cluster_id)
+        except HsmctlError:  # they stay until the next test
+            return
+        history = self.connection.history
+        now = self.clock.now()
+        memory = recall_if_readable(history, cluster_id, now)
+        remember(history, cluster_id, memory, list(ended_failures(memory.observations, cluster, now)))
 
     def recently_blocked(self, cluster_id: str) -> list[PastProbe]:
         """Return the latest stored probe of each client and HSM, if it was blocked and is at most 24 hours old."""

@@ -231,3 +231,22 @@ def test_a_damaged_file_is_to_be_corrected_and_no_tool_runs_on_it(folder: Path, 
     assert f"correct {folder}/cloudhsm-cli.cfg on local" in printed
     assert "hsmctl client fix" not in printed
     assert not (folder / "configured").exists()
+
+
+def unconfigured(folder: Path, cli: Path | None = None) -> list[str]:
+    entry = ClientEntry(name="local", cli=str(cli or folder / "cloudhsm-cli"), config_folder=str(folder))
+    state = HostClients(HostConnections({}), [entry], SystemClock()).inspect("local")
+    return [component.name for component in state.unconfigured]
+
+
+@pytest.mark.parametrize(("status", "names"), [("installed", ["pkcs11"]), ("config-files", [])])
+def test_a_package_without_a_configuration_is_noticed_unless_it_was_removed(folder, status, names):
+    answers = f'case $3 in *Status*) echo "install ok {status}" ;; *) echo 5.18.1 ;; esac'
+    program(folder / "dpkg-query", f'[ "$4" = cloudhsm-pkcs11 ] || exit 1; {answers}')
+    assert unconfigured(folder) == names
+
+
+def test_a_library_without_a_package_or_a_configuration_is_noticed(folder):
+    (folder / "lib").mkdir()
+    (folder / "lib" / "libcloudhsm_pkcs11.so").touch()
+    assert unconfigured(folder, folder / "bin" / "cloudhsm-cli") == ["pkcs11"]

@@ -177,6 +177,8 @@ class HostResults:
     """The host's components, if all were listed. Any other was uninstalled, which ends its problems."""
     reached_addresses: Collection[str] = ()
     """The addresses of the HSMs to which it has connected, which ends their failed probes."""
+    present_hsms: Collection[str] = ()
+    """The cluster's HSMs, if it has connected to all that work. That ends its failed probes of any other."""
     replaced_topics: Collection[Topic] = ()
     """The topics whose findings of earlier releases these results replace. Such a finding names no test."""
     has_untried_library: bool = False
@@ -208,7 +210,9 @@ class HostResults:
         if finding.cause == FROM_NEW_MACHINE:
             return every_hsm_test(self.host) in self.passed
         if finding.subject.topic is Topic.PROBE:
-            return finding.subject.name in {f"{self.host} {address}" for address in self.reached_addresses}
+            has_hsm_left = bool(self.present_hsms) and {*self.present_hsms}.isdisjoint(finding.hsms)
+            is_reached = finding.subject.name in {f"{self.host} {address}" for address in self.reached_addresses}
+            return is_reached or (has_hsm_left and finding.name == self.host)
         if not self._is_about_host(finding):
             return False
         passed_ids = {test.problem_id for test in self.passed}

@@ -30,7 +30,16 @@ from hsmctl.host.io.client_hosts import HostConnections
 from hsmctl.host.io.context_clients import ContextClients
 from hsmctl.host.io.host_files import HostFiles, check_no_sdk3, parse_configuration
 from hsmctl.host.io.tls_files import EXAMINE, examine_pair, with_tls_faults
-from hsmctl.host.rules.client_check import CLI, CLI_FOLDER, ClientState, Component, ConfiguredCluster, TlsFault, TlsPair
+from hsmctl.host.rules.client_check import (
+    CLI,
+    CLI_FOLDER,
+    ClientState,
+    Component,
+    ConfiguredCluster,
+    TlsFault,
+    TlsPair,
+    library_beside,
+)
 from hsmctl.host.rules.probe import LOCAL, PORTS
 from hsmctl.host.rules.sudo import sudo_fix
 from hsmctl.host.rules.wheels import HostPython
@@ -41,7 +50,9 @@ _WHEEL_SECONDS = 300.0
 _INSPECT_SCRIPT = (
     "sh",
     "-c",
-    """IFS= read -r etc; IFS= read -r cli; IFS= read -r sudo; echo "time $(date -u +%s)"
+    """IFS= read -r etc; IFS= read -r cli; IFS= read -r sudo; IFS= read -r library
+echo "time $(date -u +%s)"
+[ -e "$library" ] && echo "installed pkcs11"
 for f in "$etc"/cloudhsm-*.cfg "$CLOUDHSM_CONFIG_FILENAME"; do
   [ -e "$f" ] && echo "file $(stat -L -c %a "$f") $(base64 -w0 < "$f" 2>/dev/null || echo -) $f"
 done
@@ -49,13 +60,15 @@ if [ "$sudo" ]; then why=$(LC_ALL=C sudo -n true 2>&1) || echo "locked $why" | p
 else [ -w "$etc" ] || echo "locked this user cannot write to $etc"; fi
 for c in cli pkcs11 dyn openssl-provider jce; do
   v=$(dpkg-query -W -f '${Version}' cloudhsm-$c 2>/dev/null || rpm -q --qf '%{VERSION}' cloudhsm-$c 2>/dev/null) \\
-    && echo "version $c $v" && installed="$installed $c"
+    && echo "version $c $v" && installed="$installed $c" \\
+    && ! dpkg-query -W -f '${Status}' cloudhsm-$c 2>/dev/null | grep -q config-files && echo "installed $c"
 done
 case "$installed" in *cli*) ;; *) v=$("$cli" --version 2>/dev/null) && echo "version cli ${v##* }" ;; esac
 exit 0""",
 )
-"""Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY` and `version COMPONENT VERSION`. `locked`
-appears if the login cannot change the configuration."""
+"""Prints the lines `time SECONDS`, `file MODE BASE64 PATH`, `locked WHY`, `version COMPONENT VERSION` and `installed
+COMPONENT`. `locked` appears if the login cannot change the configuration. dpkg also has a version of a removed
+package."""
 _LOCATE = (
     "sh",
     "-c",
@@ -127,7 +140,8 @@ class HostClients:
         with self._clients.connect(host) as (_, files, entry):
             folder = entry.config_folder or CLI_FOLDER
             sudo = "sudo" if entry.sudo else ""
-            run = files.run(_INSPECT_SCRIPT, f"{folder}\n{entry.cli or CLI}\n{sudo}\n".encode())
+            cli = entry.cli or CLI
+            run = files.run(_INSPECT_SCRIPT, f"{folder}\n{cli}\n{sudo}\n{library_beside(cli)}\n".encode())
             if run.status:
                 fix = "check that the host has a POSIX sh and coreutils"
                 raise Unreachable(host, printable(run.stderr.decode(errors="replace").strip()), fix)
@@ -146,6 +160,7 @@ class HostClients:
             state = ClientState(
                 host=host,
                 components=components,
+                unconfigured=tuple(_unconfigured(lines, folder, components)),
                 ca_files={path: pem or "" for path, pem in ca_files.items()},
                 ca_links=follow_links(files, _ca_files(components)),
                 time=_host_time(lines),
@@ -321,6 +336,14 @@ def _components(lines: Sequence[Sequence[str]], folder: str) -> Iterator[Compone
             name=name, path=path, version=versions.get(name, ""), mode=int(mode, 8), own_tool=own_tool
         )
         yield _with_configuration(component, encoded)
+
+
+def _unconfigured(lines: Sequence[Sequence[str]], folder: str, components: Sequence[Component]) -> Iterator[Component]:
+    """Yield a damaged component for each that is installed without a configuration file."""
+    installed = {line[1] for line in lines if line[0] == "installed" and len(line) == 2}
+    for name in sorted(installed - {component.name for component in components}):
+        path = f"{folder}/cloudhsm-{name}.cfg"
+        yield Component(name=name, path=path, problem=f"{name} is installed, but {path} is missing", is_damaged=True)
 
 
 def _with_configuration(component: Component, encoded: str) -> Component:

@@ -231,6 +231,8 @@ class ClientState:
 
     host: str
     components: tuple[Component, ...]
+    unconfigured: tuple[Component, ...] = ()
+    """The components whose package or library is there, but no configuration. Most were never meant to be used."""
     ca_files: Mapping[str, str]
     """The PEM text of each configured CA file, by path; empty for a file that cannot be read."""
     ca_links: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

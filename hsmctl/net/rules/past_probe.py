@@ -1,8 +1,9 @@
 """Converts the results of connection tests ("probes") to and from a cluster's stored history.
 
 `net probe` stores the result for each client and HSM address as an `Observation`. A failed probe stays an open problem
-until a later probe or a connection passes, or it is dismissed. `status`, the screens and the check before deleting HSMs
-read the results with `past_probes`. The keys in an observation's `details` are a stored format.
+until a later probe or a connection passes, or it is dismissed. If its HSM leaves, the host must reach every working
+HSM instead. `status`, the screens and the check before deleting HSMs read the results with `past_probes`. The keys in
+an observation's `details` are a stored format.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 
-from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.errors import Denied, TimedOut, UsageError
 from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.host.rules.probe import LOCAL, PORTS, ProbeAnswer, ProbePair, ProbeResult
@@ -104,20 +105,58 @@ def past_probes(observations: Sequence[Observation], unhealthy_ids: Collection[s
     ]
 
 
-def inherited_failures(probes: Iterable[PastProbe], roster: Roster, cluster: Cluster) -> dict[PastProbe, Hsm]:
-    """Return the failed probes of HSMs that AWS has replaced, each with the ACTIVE successor, which has the same path.
+def outlasting_failures(
+    probes: Sequence[PastProbe], roster: Roster, cluster: Cluster, unhealthy_ids: Collection[str] = ()
+) -> list[PastProbe]:
+    """Return the failed probes of HSMs that have left, unless their host has since reached every working HSM.
 
-    A probe shortly before the replacement is left out, because it has probably met the old HSM's own failure.
+    A probe is left out if it has probably met the HSM's own failure: AWS called that HSM degraded, or replaced it soon
+    afterwards.
     """
+    present_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.state is not HsmState.DELETED}
+    working_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - {*unhealthy_ids}
     replaced_at = {old.hsm_id: new.first_seen for old, new in roster.replacements()}
-    failures = {}
+    degraded_ids = {seen.hsm_id for seen in roster.hsms if seen.degraded_at}
+    failures = []
     for probe in probes:
-        is_long_before = replaced_at.get(probe.hsm_id, probe.at) - probe.at > LONGEST_REPLACEMENT
-        if is_long_before and probe.verdict is not NetVerdict.REACHABLE:
-            successor = roster.successor_of(probe.hsm_id, cluster)
-            if successor and successor in cluster.active_hsms:
-                failures[probe] = successor
+        if probe.verdict is NetVerdict.REACHABLE or probe.hsm_id in present_ids | degraded_ids:
+            continue
+        if probe.hsm_id in replaced_at and replaced_at[probe.hsm_id] - probe.at <= LONGEST_REPLACEMENT:
+            continue
+        if not working_ids <= _reached_ids(probes, probe.client, probe.at):
+            failures.append(probe)
     return failures
+
+
+def _reached_ids(probes: Iterable[PastProbe], client: str, since: datetime) -> set[str]:
+    passed = (probe for probe in probes if probe.verdict is NetVerdict.REACHABLE)
+    return {probe.hsm_id for probe in passed if probe.client == client and probe.at >= since}
+
+
+def inherited_failures(probes: Sequence[PastProbe], roster: Roster, cluster: Cluster) -> dict[PastProbe, Hsm]:
+    """Return the failed probes of HSMs that AWS has replaced, each with the ACTIVE successor on the same path."""
+    successors = {
+        probe: roster.successor_of(probe.hsm_id, cluster) for probe in outlasting_failures(probes, roster, cluster)
+    }
+    return {
+        probe: successor for probe, successor in successors.items() if successor and successor in cluster.active_hsms
+    }
+
+
+def ended_failures(
+    stored_observations: Sequence[Observation], cluster: Cluster, now: datetime
+) -> Iterator[Observation]:
+    """Yield what ends the failed probes of HSMs that have left, if their host has since reached all ACTIVE HSMs."""
+    probes = past_probes(stored_observations)
+    present_ids = {hsm.hsm_id for hsm in cluster.hsms}
+    active_ids = {hsm.hsm_id for hsm in cluster.active_hsms}
+    for probe in probes:
+        has_outlasted = probe.verdict is not NetVerdict.REACHABLE and probe.hsm_id not in present_ids
+        if has_outlasted and active_ids and active_ids <= _reached_ids(probes, probe.client, probe.at):
+            ending = Observation(
+                at=now, scope=Scope(subjects=frozenset({probe.subject})), is_private=probe.client == LOCAL
+            )
+            yield ending.with_sightings({" ".join(probe.subject): Sighting.IN_ORDER})
 
 
 def probes_to_store(

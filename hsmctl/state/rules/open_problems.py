@@ -22,7 +22,7 @@ from enum import StrEnum
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.state.rules.certificates import has_certificates
-from hsmctl.state.rules.observation import RECENT, Memory, Method, Observation, Sighting, StoredFinding, Topic
+from hsmctl.state.rules.observation import RECENT, Memory, Method, Observation, Sighting, StoredFinding
 from hsmctl.state.rules.ownership import covers, has_lapsed, may_close, may_replace
 from hsmctl.state.rules.partial_password import PARTIAL_PASSWORD
 
@@ -71,7 +71,7 @@ class OpenProblem:
 def open_problems(observations: Sequence[Observation], cluster: Cluster, now: datetime) -> tuple[OpenProblem, ...]:
     """Return the problems that the observations leave open, with their standing for the cluster's present HSMs.
 
-    A failed connection test is dropped once its HSM has left the cluster, and so is a password that it had missed.
+    A password that some HSMs have missed is dropped once they have left the cluster.
     """
     if cluster.state is ClusterState.DELETED:
         return ()
@@ -82,9 +82,7 @@ def open_problems(observations: Sequence[Observation], cluster: Cluster, now: da
             continue
         if has_lapsed(problem.finding, now - problem.found_in.at):
             continue
-        needs_its_hsm = problem.finding.subject.topic is Topic.PROBE
-        if not needs_its_hsm or hsm_ids.issuperset(problem.finding.hsms):
-            problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))
+        problems.append(replace(problem, standing=_judge_standing(problem, hsm_ids, now)))
     return tuple(problems)
 
 
