@@ -100,10 +100,15 @@ def test_a_problem_lasts_as_long_as_the_context_names_the_client(known):
     assert problems(known, at=LATER, clients=frozenset()) == []
 
 
-@pytest.mark.parametrize("change", [{"address": "10.9.9.9"}, {"state": HsmState.DEGRADED}, {"hsm_id": "hsm-other"}])
-def test_a_failure_ends_with_its_address_or_its_hsm(change):
+@pytest.mark.parametrize("change", [{"address": "10.9.9.9"}, {"state": HsmState.DEGRADED}])
+def test_a_failure_ends_with_its_address_or_the_failure_of_its_hsm(change):
     cluster = replace(three_hsms(), hsms=(replace(FIRST, **change), SECOND))
     assert problems(probed(LOST), cluster=cluster) == []
+
+
+def test_a_failure_is_unknown_once_its_hsm_has_left():
+    cluster = replace(three_hsms(), hsms=(replace(FIRST, hsm_id="hsm-other"), SECOND))
+    assert [problem.severity for problem in problems(probed(LOST), cluster=cluster)] == ["unknown"]
 
 
 @pytest.mark.parametrize(("hsm", "causes"), [(FIRST, []), (SECOND, [Cause.PROBE_FAILED])])
