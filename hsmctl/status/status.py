@@ -212,6 +212,7 @@ class StatusChecks(Service):
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
+                sourceless_clients=self._sourceless_clients(cluster),
                 checked_users=self.connection.context_of(cluster).checked_users,
                 has_stored_password=is_stored(self.connection.context_of(cluster).password),
                 retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),
@@ -359,6 +360,9 @@ class StatusChecks(Service):
 
     def _has_client_sources(self, cluster: Cluster) -> bool:
         return any(entry.source for entry in self.connection.context_of(cluster).clients)
+
+    def _sourceless_clients(self, cluster: Cluster) -> tuple[str, ...]:
+        return tuple(entry.name for entry in self.connection.context_of(cluster).clients if not entry.source)
 
     def _certificate_expiries(self, cluster: Cluster) -> Iterator[CertificateExpiry]:
         """Yield each certificate of the cluster, and the customer CA's."""

@@ -24,7 +24,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import configure_command
 from hsmctl.net.rules.finding import Invisible, NetFinding, NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
-from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, past_probes
+from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, outlasting_failures, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding, unclosed_problems
 from hsmctl.status.rules.facts import ClientReach, Facts
@@ -192,7 +192,7 @@ def failed_probes(facts: Facts) -> list[PastProbe]:
 
 
 def _current_probes(facts: Facts) -> Iterator[PastProbe]:
-    """Yield the last probes of the active HSMs' addresses. A path that failed before a replacement is unknown."""
+    """Yield the last probes of the active HSMs' addresses. A path that failed to an earlier HSM is unknown."""
     addresses = {hsm.hsm_id: (hsm.address, hsm.address6) for hsm in facts.cluster.active_hsms}
     gone = {
         problem.finding.subject for problem in unclosed_problems(facts.observations) if is_host_gone(problem, facts)
@@ -204,15 +204,21 @@ def _current_probes(facts: Facts) -> Iterator[PastProbe]:
         if probe.subject not in gone and probe.client not in hosts_of_others
     ]
     yield from (probe for probe in probes if probe.address in addresses.get(probe.hsm_id, ()))
-    for probe, successor in inherited_failures(probes, facts.situation.roster, facts.cluster).items():
-        why = f"{probe.why} (tested before AWS replaced {probe.hsm_id})"
-        yield replace(probe, hsm_id=successor.hsm_id, verdict=NetVerdict.UNKNOWN, why=why)
+    successors = inherited_failures(probes, facts.situation.roster, facts.cluster)
+    for probe in outlasting_failures(probes, facts.situation.roster, facts.cluster, facts.unhealthy_ids):
+        if probe in successors:
+            why = f"{probe.why} (tested before AWS replaced {probe.hsm_id})"
+            yield replace(probe, hsm_id=successors[probe].hsm_id, verdict=NetVerdict.UNKNOWN, why=why)
+        else:
+            yield replace(probe, verdict=NetVerdict.UNKNOWN, why=f"{probe.why} (that HSM has left since)")
 
 
 def _is_explained(probe: PastProbe, facts: Facts) -> bool:
     if facts.is_unhealthy(probe.hsm_id):
         return True
-    return isinstance(facts.reach, Ok) and probe.hsm_id in facts.reach.value.blocked.get(probe.client, ())
+    blocked_ids = facts.reach.value.blocked.get(probe.client, ()) if isinstance(facts.reach, Ok) else ()
+    has_left = all(hsm.hsm_id != probe.hsm_id for hsm in facts.cluster.hsms)
+    return probe.hsm_id in blocked_ids or (has_left and bool(blocked_ids))
 
 
 def judge_addresses(facts: Facts) -> Iterator[Problem]:

@@ -82,6 +82,8 @@ def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:
     is_old_form = not stored.needs_sighting and stored.problem_id == cut_off_id(stored.name)
     if stored.cause != FAILED_CHECK and not is_old_form:
         return False
+    if facts.is_only_counted or (problem.standing is ProblemStanding.OLD and not facts.clients):
+        return False  # a monitor without hosts leaves out the check's failure
     of_same_check = (other for other in facts.open_problems if other.found_in is problem.found_in)
     return any(other.finding.subject.topic is Topic.CHECK for other in of_same_check)
 

@@ -67,6 +67,7 @@ from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclosed_problems
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
 from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
+from hsmctl.sync.evidence.host_retries import HostRetries
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.password_problems import PasswordProblems
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
@@ -363,10 +364,11 @@ class EvidenceChecks(Service):
         began: datetime,
         deadline: float | None,
     ) -> Observation:
-        """Add the tests that client hosts have passed or failed on the way."""
+        """Add the tests that client hosts have passed or failed on the way, or now that they are tried again."""
         evidence = self._without_planned_addresses(cluster, report, began).evidence
         open_findings = [problem.finding for problem in unclosed_problems(memory.observations)]
-        for results in host_results(evidence):
+        retries = self.use(HostRetries).retry(evidence, open_findings, deadline)
+        for results in (*host_results(evidence), *retries):
             observation = replace(observation, findings=(*observation.findings, *results.failed))
             observation = observation.with_sightings(results.sightings(open_findings))
         moot_problems = self.use(HostProblems).moot_problems(cluster, memory, evidence.unhealthy, deadline)

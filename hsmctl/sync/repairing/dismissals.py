@@ -7,7 +7,7 @@ more observation, which marks them as dismissed. Warnings about expiring certifi
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Command
@@ -15,7 +15,6 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.text_format import list_names, short_label
 from hsmctl.connection import Service
 from hsmctl.host.rules.probe import LOCAL
-from hsmctl.net.rules.past_probe import inherited_failures, past_probes
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
 from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
@@ -28,8 +27,8 @@ from hsmctl.state.rules.certificates import (
 )
 from hsmctl.state.rules.dismissal_names import dismissal_names
 from hsmctl.state.rules.lost_keys import DISMISSAL_RECORD, is_lost_key, loss_id_of
-from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting, StoredFinding
-from hsmctl.state.rules.open_problems import open_problems, unclosed_problems
+from hsmctl.state.rules.observation import Method, Observation, Scope, Sighting
+from hsmctl.state.rules.open_problems import open_problems
 from hsmctl.sync.removing.holds import check_reason
 
 
@@ -57,7 +56,6 @@ class Dismissals(Service):
         now = self.clock.now()
         memory = recall(self.connection.history, cluster_id, now)
         findings = [problem.finding for problem in open_problems(memory.observations, cluster, now)]
-        findings += self._inherited_findings(cluster, memory.observations)
         dismissed = [finding for finding in findings if name in dismissal_names(finding)]
         sentences = tuple(dict.fromkeys(finding.says for finding in dismissed))
         readings = certificate_readings(memory.observations)
@@ -96,12 +94,6 @@ class Dismissals(Service):
             notes.append(acceptance(now))
         store(self.connection.history, cluster_id, [*notes, observation])
         return sentences
-
-    def _inherited_findings(self, cluster: Cluster, observations: Sequence[Observation]) -> list[StoredFinding]:
-        """Return the failed connection tests that `status` still reports, although AWS has replaced their HSMs."""
-        roster = self.connection.rosters.of(cluster).with_notes(observations)
-        subjects = {probe.subject for probe in inherited_failures(past_probes(observations), roster, cluster)}
-        return [problem.finding for problem in unclosed_problems(observations) if problem.finding.subject in subjects]
 
     def _dismissible_certificates(
         self, readings: Iterable[CertificateReading], name: str, *, by_label: bool
