@@ -134,6 +134,6 @@ def _why_no_check_counts(facts: Facts) -> str:
     return "no recent check has listed the keys of every crypto user"
 
 
-def why_not_listed(users: Sequence[str], section: ClusterSection) -> str:
+def why_not_listed(users: Sequence[str], section: ClusterSection | None) -> str:
     """Return the sentence that names the users whose keys keep a check from counting, with the two ways out."""
     return f"{why_unaccepted(users)}; store a password, or run " + accept_command(users, section)
