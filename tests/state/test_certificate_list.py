@@ -38,7 +38,8 @@ OLD = SeenCertificate(
     is_authority=False,
     key_id="0a",
 )
-RENEWED = replace(OLD, name="renewed", sha256="02", not_before=in_days(-1), not_after=in_days(90))
+RENEWED = replace(OLD, name="renewed", sha256="02", not_before=in_days(-1), not_after=in_days(90), key_id="0c")
+WITH_SAME_ID = replace(RENEWED, name="twin", sha256="04", key_id=OLD.key_id)
 REKEYED = replace(RENEWED, key_sha256="second key")
 ISSUER = replace(OLD, name="ca", sha256="03", subject="CN=CA", key_sha256="ca", is_authority=True, key_id="")
 BY_ANOTHER_CA = replace(RENEWED, issuer="CN=Next")
@@ -63,6 +64,11 @@ def due_names(*readings):
         pytest.param([OLD, replace(RENEWED, subject="CN=www,O=New")], [], id="renewed with another name"),
         pytest.param([OLD, replace(RENEWED, not_before=in_days(1))], ["old"], id="the renewal has not begun"),
         pytest.param([OLD, replace(RENEWED, not_after=in_days(20))], ["renewed"], id="the renewal is due too"),
+        pytest.param([OLD, WITH_SAME_ID], ["old"], id="the renewal has the same id"),
+        pytest.param([replace(OLD, not_after=in_days(60)), WITH_SAME_ID], ["old"], id="the same id, long before"),
+        pytest.param([OLD, RENEWED, WITH_SAME_ID], ["old"], id="one of two renewals has the same id"),
+        pytest.param([replace(OLD, is_dismissed=True), WITH_SAME_ID], [], id="the same id, dismissed"),
+        pytest.param([replace(OLD, key_id=""), replace(RENEWED, key_id="")], [], id="both without an id"),
         pytest.param([OLD, REKEYED], [], id="new key"),
         pytest.param([OLD, replace(REKEYED, subject="CN=shop")], ["old"], id="another site"),
         pytest.param([OLD, replace(REKEYED, key_algorithm="rsa")], ["old"], id="RSA beside EC"),

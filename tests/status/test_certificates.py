@@ -145,6 +145,46 @@ def test_the_advised_import_clears_a_stored_certificate(world):
     assert alarms(world) == {}
 
 
+@pytest.fixture(params=["releases", "next"])
+def doubled(world, request):
+    """The key `releases` has two certificates with its id, and neither expires soon. 400.pem is the newer."""
+    world.do("key generate ec --label releases")
+    for days in (200, 400):
+        world.do(f"key selfsign releases --subject CN=Releases --days {days} --out {days}.pem")
+    world.do("key cert import 200.pem --key releases")
+    world.do(f"key cert import 400.pem --key releases --label {request.param} --allow-duplicate")
+    return world
+
+
+@pytest.mark.parametrize("command", ["status", "key cert list"])
+def test_the_printed_steps_leave_one_certificate_with_the_id(doubled, command):
+    ran = doubled.run(*command.split())
+    said = ran.out + ran.err
+    assert "has the same id as its renewal" in said
+    Path("exported.pem").write_text(doubled.do(re.search(r"hsmctl\s+(key cert export .*) prints", said)[1]).out)
+    doubled.do(re.search(r"hsmctl (key cert import .*)", said)[1].replace("FILE", "exported.pem"))
+    assert doubled.do("key cert list -o name").out == "releases\n"
+    assert doubled.do("key cert export releases").out == Path("400.pem").read_text()
+    assert alarms(doubled) == {}
+
+
+def test_two_certificates_with_one_id_are_an_alarm_until_it_is_dismissed(doubled):
+    assert alarms(doubled) == {"stored releases": "warning"}
+    doubled.do("sync dismiss releases --reason 'both are needed'")
+    assert alarms(doubled) == {}
+
+
+def test_an_old_certificate_that_has_the_id_of_another_key_is_deleted(world):
+    other_key = ec.generate_private_key(ec.SECP256R1())
+    Path("old.pem").write_text(lasting(200))
+    Path("new.pem").write_text(CA.below("app", NOW, other_key, ca=False, days=(-1, 400)).pem)
+    for name in ("old", "new"):
+        world.do(f"key import {name}.pem --label {name} --id 0a --allow-duplicate")
+    (step,) = re.findall(r"hsmctl (key delete .*)", world.run("status").out)
+    world.do(f"{step} {CONFIRM}")
+    assert world.do("key cert list -o name").out == "new\n"
+
+
 def test_a_stored_certificate_is_followed_through_renaming_and_deletion(world):
     store(world, "releases", lasting(5))
     world.do("key rename releases retired")

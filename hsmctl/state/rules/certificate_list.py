@@ -6,7 +6,7 @@ the cluster. The kinds are the trust anchors for mutual TLS, the hosts' client c
 metrics use the resulting list, so they agree.
 
 Not every expiry matters. After a renewal the old certificate often stays in the HSM; it is then *superseded* and raises
-no alarm. An operator can also *dismiss* a certificate.
+no alarm, unless it still has its successor's id. An operator can also *dismiss* a certificate.
 """
 
 from __future__ import annotations
@@ -54,6 +54,8 @@ class ListedCertificate:
     """What fails when it expires."""
     read_at: datetime | None = None
     """When it was last read; None for those that AWS reports with the cluster, which are always current."""
+    shares_id_with: SeenCertificate | None = None
+    """The successor of a stored certificate, if programs can take this one for it."""
 
     @property
     def about(self) -> str:
@@ -96,7 +98,8 @@ class ListedCertificate:
     @property
     def needs_renewal(self) -> bool:
         """Return whether it raises an alarm."""
-        return self.standing in (CertificateStanding.EXPIRING, CertificateStanding.EXPIRED)
+        is_due = self.standing in (CertificateStanding.EXPIRING, CertificateStanding.EXPIRED)
+        return is_due or self.shares_id_with is not None
 
 
 def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SOON) -> CertificateStanding:
@@ -142,6 +145,7 @@ def _list_entry(reading: CertificateReading, copies: Sequence[SeenCertificate], 
     """Build the entry for one certificate from its copies, such as one for each SDK component of a host."""
     certificate = copies[0]
     parts = tuple(dict.fromkeys(copy.part for copy in copies))
+    successor = None if certificate.is_dismissed else successor_with_same_id(certificate, reading.certificates, now)
     return ListedCertificate(
         kind=reading.kind,
         name=printable(certificate.name),
@@ -153,7 +157,16 @@ def _list_entry(reading: CertificateReading, copies: Sequence[SeenCertificate], 
         standing=_judge_certificate(reading, certificate, now),
         needed_by=printable(_describe_dependents(reading, certificate, parts)),
         read_at=reading.at,
+        shares_id_with=successor,
     )
+
+
+def successor_with_same_id(
+    old: SeenCertificate, stored: Iterable[SeenCertificate], now: datetime
+) -> SeenCertificate | None:
+    """Return the last successor that has the id of a certificate. An empty id joins nothing, so it is not shared."""
+    successors = (new for new in stored if old.key_id and new.key_id == old.key_id and _is_successor(new, old, now))
+    return max(successors, key=lambda new: new.not_after, default=None)
 
 
 def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate, now: datetime) -> CertificateStanding:
@@ -169,10 +182,13 @@ def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate
 def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificate], now: datetime) -> bool:
     """Return whether a stored certificate is no longer needed.
 
-    That is so if it has a successor. A CA certificate without a key id belongs to no key, and is stored only to
-    complete the chains of others. It is superseded too once it has issued at least one stored certificate, and all of
-    those are superseded or dismissed.
+    That is so if it has a successor, unless programs still find it by that one's id.
+
+    A CA certificate without a key id belongs to no key, and is stored only to complete the chains of others. It is
+    superseded too once it has issued at least one stored certificate, and all of those are superseded or dismissed.
     """
+    if successor_with_same_id(certificate, stored, now):
+        return False
     if any(_is_successor(other, certificate, now) for other in stored):
         return True
     others = [other for other in stored if other.sha256 != certificate.sha256]

@@ -26,6 +26,7 @@ from hsmctl.state.rules.certificates import (
     accepted_at,
     certificate_readings,
 )
+from hsmctl.state.rules.shared_ids import shared_id_fix, shared_id_risk
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.token.rules.hsm_types import type_named
@@ -114,6 +115,8 @@ def kinds_text(kinds: Iterable[CertificateKind]) -> str:
 def judge_certificates(facts: Facts) -> Iterator[Problem]:
     """Yield a problem for each certificate that has expired or expires soon, or else the next expiry as OK.
 
+    An old certificate that has the id of its successor is a problem however long it lasts.
+
     Certificates that were superseded, or that an operator has dismissed, are not `is_in_use` and do not count. There is
     no OK finding unless the cluster's own certificates (`facts.expiries`) could be read.
     """
@@ -154,6 +157,10 @@ def _expiry_problem(certificate: ListedCertificate, facts: Facts) -> Problem:
         severity = StatusSeverity.WARNING
         brief = f"expires in {(certificate.expires - facts.at).days} d"
         says = f"{certificate.title} expires on {day}"
+    if certificate.shares_id_with:
+        says += f", and {shared_id_risk(certificate.shares_id_with)}"
+    if certificate.standing is CertificateStanding.VALID:
+        brief = "id used twice"
     return Problem(
         topic=StatusTopic.CERTIFICATE,
         severity=severity,
@@ -207,13 +214,27 @@ def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
             apply = Command(
                 "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
             )
-            return Fix(says="install a new certificate, or let a CA key issue it with --ca-key", command=apply)
+            says = "install a new certificate, or let a CA key issue it with --ca-key"
+            if _is_issuer(certificate, _readings(facts)[CertificateKind.INTEGRATION, host]):
+                says = (
+                    f"a renewal keeps the issuer {certificate.subject}; to replace it or leave it out, give the "
+                    "certificate with the CA's current chain, and include the root"
+                )
+            return Fix(says=says, command=apply)
+
+
+def _is_issuer(listed: ListedCertificate, reading: CertificateReading) -> bool:
+    """Return whether the first certificate to expire in a server's chain is a CA's. A root is never sent."""
+    certificate = next(served for served in reading.certificates if served.sha256 == listed.sha256)
+    return certificate.is_authority and certificate.subject != certificate.issuer
 
 
 def _stored_renewal_advice(listed: ListedCertificate, reading: CertificateReading, cluster_id: str) -> Fix:
     """Return the advice for a certificate in the HSMs. Dismissing only ends the alarm, so it comes second."""
     dismiss = Command("sync dismiss", listed.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
     certificate = next(stored for stored in reading.certificates if stored.sha256 == listed.sha256)
+    if listed.shares_id_with:
+        return shared_id_fix(certificate, listed.shares_id_with, cluster_id)
     options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
     if _is_of_a_key(certificate):
         others = [stored for stored in reading.certificates if stored.sha256 != certificate.sha256]
