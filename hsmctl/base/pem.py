@@ -16,6 +16,7 @@ from typing import NamedTuple
 from hsmctl.base.errors import UsageError
 from hsmctl.base.text_file import decode_text, read_bytes
 
+_BEGIN = "-----BEGIN "
 _BOUNDARY = re.compile(r"-----(BEGIN|END) ([A-Z0-9#. ]{1,40})-----")
 _HEADER = re.compile(r"(?:Proc-Type|DEK-Info): *[\w,-]+", re.ASCII)
 _LAYOUT = re.compile(r"\\[rn]|[\s\u200b\ufeff]")
@@ -44,7 +45,12 @@ class PemBlock(NamedTuple):
 
 
 def text_of(data: bytes) -> str:
-    """Decode a file's content as text; return an empty string if it is binary."""
+    """Decode a file's content as text; return an empty string if it is binary.
+
+    PowerShell's `>>` appends UTF-16 to a file in ASCII. PEM has only ASCII, so the zero bytes of the mix are dropped.
+    """
+    if _BEGIN.encode() in data and _BEGIN.encode("utf-16-le") in data:
+        data = data.translate(None, b"\x00\xfe\xff")
     text = decode_text(data, "the file", strict=False).replace("\xa0", " ").rstrip("\0\x1a")
     return "" if _CONTROL.search(text) else text
 

@@ -141,7 +141,8 @@ def shell_word(value: object) -> str:
 
     word = str(value)
     if word.isprintable():
-        return shlex.quote(word)
+        quoted = shlex.quote(word)
+        return f"'{word}'" if quoted.startswith("=") else quoted  # zsh takes =NAME for the path of a program
     return f"$'{''.join(map(_in_dollar_quotes, word))}'"
 
 

@@ -52,5 +52,6 @@ class LocalLogins:
                 yield
             except PinRefused:
                 if login.user and login.password.source and not login.expects_refusal and not os.isatty(0):
-                    _logger.warning("%s. Keep the folder, or use shared state: hsmctl help team", LOCKOUT_RISK)
+                    advice = "Keep the folder, or use shared state: hsmctl help team"
+                    _logger.warning("%s. %s", LOCKOUT_RISK, advice, extra={"is_note": True})
                 raise

@@ -332,6 +332,35 @@ def test_joined_der_and_pem_files_keep_their_chain(site):
     assert len(stored(site)) == 3
 
 
+@pytest.mark.parametrize("encodings", [("ascii", "utf-16-le"), ("ascii", "utf-16"), ("utf-16", "ascii")])
+def test_a_file_to_which_powershell_has_appended_keeps_its_chain(site, encodings):
+    site.plant("ec", "web")
+    issue(site, "leaf.pem")
+    first, second = encodings
+    Path("joined").write_bytes(
+        Path("leaf.pem").read_text().encode(first) + as_pem(ISSUING.chain).decode().encode(second)
+    )
+    site.key("cert import joined --key web --chain")
+    assert len(stored(site)) == 3
+
+
+def test_the_renewal_that_is_offered_for_a_placeholder_stores_the_chain(site):
+    site.plant_as("keytool", "ec", "web")
+    issue(site, "new.pem", length=3)
+    paste(site, site.key("cert import new.pem --key web", REFUSED))
+    assert len(stored(site)) == 3
+
+
+def test_a_key_file_of_bind_is_not_offered_to_be_stored_as_a_secret(site):
+    Path("zone.private").write_text("Private-key-format: v1.3\nAlgorithm: 13 (ECDSAP256SHA256)\nPrivateKey: AAAA\n")
+    assert "DNSSEC key" in site.key("import zone.private --label zone --kind generic", (ExitCode.USAGE,)).err
+
+
+def test_a_printed_name_that_begins_with_an_equals_sign_is_quoted_for_zsh(site):
+    site.plant("ec", "=1+1")
+    assert "--key '=1+1'" in site.key("cert export =1+1", REFUSED).err
+
+
 def test_a_shorter_renewal_is_not_taken_for_the_older_certificate(site):
     site.plant("ec", "web")
     issue(site, "old.pem", ca=OutsideCa("Earlier", now=datetime.now(UTC) - timedelta(days=100)), days=400)

@@ -286,7 +286,10 @@ def renewal_hint(token: Token, imported: Imported, label: bytes) -> str:
             continue
         whole = KeySearch.for_token(token).find_whole(stored)
         if not whole.key.is_certificate:
-            options: dict[str, OptionValue] = {"--chain": bool(issuers)}
+            from hsmctl.key.io.chains import is_self_signed  # loads cryptography
+
+            gets_first_issuer = is_self_signed(stored.der) and not is_self_signed(der)
+            options: dict[str, OptionValue] = {"--chain": bool(issuers) or gets_first_issuer}
             if whole.certificates[1:]:
                 options["--label"] = text(label)
             return "to renew that certificate: " + renewal_command(name_for_renewal(stored), options=options)

@@ -96,6 +96,7 @@ _OTHER_TEXTS = (
     ("-----BEGIN PGP", "an OpenPGP key or message", "use a key in PEM, DER or JWK"),
     ("---- BEGIN SSH2", "an SSH2 key (RFC 4716)", "convert it: ssh-keygen -i -f FILE"),
     ("<RSAKeyValue", "an XML key of .NET", "export it as PKCS#8"),
+    ("Private-key-format: v1", "a DNSSEC key of BIND", "convert it: softhsm2-keyconv --in FILE --out key.pem"),
     ("-cert-v01@openssh.com ", "an OpenSSH certificate", "use the public key that it certifies"),
 )
 """Unsupported text formats: a string that they contain, their name, and the advice to the operator."""
