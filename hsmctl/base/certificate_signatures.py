@@ -74,6 +74,27 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
     return True
 
 
+def identifier_mismatch(certificate: x509.Certificate, issuer: x509.Certificate) -> str:
+    """Return the field of `issuer` that contradicts the certificate's authority key identifier; empty if none does.
+
+    OpenSSL passes over such an issuer, although its name and key are right.
+    """
+    from cryptography import x509
+
+    if extensions_fault(certificate) or extensions_fault(issuer):
+        return ""
+    try:
+        wanted = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+    except x509.ExtensionNotFound:
+        return ""
+    identifiers = [own.value.digest for own in issuer.extensions if isinstance(own.value, x509.SubjectKeyIdentifier)]
+    if wanted.key_identifier and identifiers and wanted.key_identifier not in identifiers:
+        return "key identifier"
+    if wanted.authority_cert_serial_number not in (None, issuer.serial_number):
+        return "serial number"
+    return ""
+
+
 def weak_hash(certificate: x509.Certificate) -> str:
     """Return the name of the signature's hash if it is known to be weak; otherwise empty."""
     from cryptography.exceptions import UnsupportedAlgorithm

@@ -10,7 +10,7 @@ import secrets
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from pathlib import Path
 
@@ -23,7 +23,15 @@ from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.connection import Connection
-from hsmctl.integration.io.certificates import attach_chain, chain_finding, read_certificates, root_of
+from hsmctl.integration.io.certificates import (
+    attach_chain,
+    chain_finding,
+    complete_chain,
+    read_certificates,
+    root_of,
+    with_known_root,
+)
+from hsmctl.integration.io.renewals import ServiceRenewal, predecessor
 from hsmctl.integration.rules.finding import required
 from hsmctl.integration.rules.integration import CERTIFIED, HsmLibrary, Integration, Product, ServiceKey
 from hsmctl.integration.rules.key_checks import ServiceCertificate, certificate_finding, signing_finding
@@ -32,6 +40,7 @@ from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, chec
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import ServiceKeys, name_of
 from hsmctl.key.io.alternative_names import alternative_names
+from hsmctl.key.io.continuity import BreakKind
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction
@@ -83,6 +92,8 @@ class KeyPlanner:
     """The installed integration, whose certificates supply the options that are left out."""
     served_pem: str = ""
     """What the certificate files of that integration hold."""
+    _ca_chains: dict[str, str] = field(default_factory=dict)
+    """The result of `_ca_certificate` by the CA's key, which saves searches of the token."""
 
     def choose_keys(self, integration: Integration) -> Integration:
         """Return the integration with the keys of `--key` and `--generate`, or else with the keys that it has.
@@ -117,7 +128,8 @@ class KeyPlanner:
                     f"{key.label} has a valid certificate", f"{key.label} has no valid certificate", [leaf_finding]
                 )
                 issuers_finding = chain_finding(integration, key, key.certificate, now)
-                if issuers_finding.level is FindingLevel.WARN and self._loses_issuers(key):
+                renewal = self._renewal(integration, key)
+                if renewal and renewal.missing_only_issuer:
                     issuers_finding = replace(issuers_finding, level=FindingLevel.BAD)
                 yield required(
                     f"the chain of {key.label} has no invalid certificate",
@@ -125,21 +137,50 @@ class KeyPlanner:
                     [issuers_finding],
                 )
 
-    def _loses_issuers(self, key: ServiceKey) -> bool:
-        """Return whether a certificate would be sent alone, where every installed one has an issuer with it."""
-        installed_keys = self.before.keys if self.before else ()
-        return bool(installed_keys) and all(map(_has_issuers, installed_keys)) and not _has_issuers(key)
+    def _renewal(self, integration: Integration, key: ServiceKey) -> ServiceRenewal | None:
+        """Return the change of a key's certificate; None if no certificate is installed, or none is given or issued."""
+        source = self.options.certificates
+        if self.before is None or integration.product not in CERTIFIED or not source.chosen:
+            return None
+        return ServiceRenewal(
+            integration=integration,
+            key=key,
+            before=self.before,
+            served_pem=self.served_pem,
+            ca_pem=self._ca_certificate(integration) if source.ca_key else "",
+            now=self.connection.clock.now(),
+        )
+
+    def kept_issuers(self, integration: Integration) -> str:
+        """Return the end of the step that writes the chains, which names the issuers taken from the installed ones."""
+        source = self.options.certificates
+        option = "--ca-cert" if source.ca_key else "--cert"
+        files = {option: source.ca_certificate} if source.ca_certificate else source.files
+        given = "".join(self._extract_certificates(name, data) for name, data in files.items())
+        renewals = filter(None, (self._renewal(integration, key) for key in integration.keys))
+        kept = list(dict.fromkeys(name for renewal in renewals for name in renewal.kept_issuers(given)))
+        if not kept:
+            return ""
+        return (
+            f"; keep the installed {'issuers' if kept[1:] else 'issuer'} {', '.join(kept)}; "
+            f"to leave an issuer out, give the CA's current chain with {option}, and include the root"
+        )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
-        """Yield a warning for each certificate chain that lacks an issuer, and for options without effect."""
+        """Warn of each chain that lacks an issuer, of what a renewal breaks, and of options without effect."""
         source = self.options.certificates
         has_options = source.subject or source.days
         if has_options and not (source.ca_key or source.self_signed):
             yield "--days and --subject have no effect, because no certificate is issued"
-        for key in (candidate for candidate in integration.keys if candidate.certificate):
-            finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
-            if finding.level is FindingLevel.WARN:
-                yield f"{finding.says} (" + finding.fix + ")"
+        for key in integration.keys:
+            renewal = self._renewal(integration, key)
+            breaks = renewal.breaks() if renewal else []
+            if key.certificate:
+                finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
+                if finding.level is FindingLevel.WARN:
+                    breaks = [found for found in breaks if found.kind is not BreakKind.ROOT]  # it says the same
+                    yield f"{finding.says} (" + finding.fix + ")"
+            yield from (f"for {key.label}, {found.says}" for found in breaks)
 
     def steps(self, integration: Integration) -> Iterator[Step]:
         """Yield the steps that create missing keys and certificates, and that store certificates for SunPKCS11.
@@ -224,9 +265,11 @@ class KeyPlanner:
             longest_valid = max(matching, key=lambda certificate: certificate.not_after)
             issuers = "".join(certificate.pem for certificate in supplied if certificate not in matching)
             installed = self.served_pem + _issuers(self.before)
-            return attach_chain(key, longest_valid.pem, issuers, installed, self.connection.clock.now())
+            key = attach_chain(key, longest_valid.pem, issuers, installed, self.connection.clock.now())
+            return with_known_root(key, predecessor(self.before, key).root) if self.before else key
         why = f"every certificate in {', '.join(files)} belongs to another key"
-        raise Conflict(f"no certificate for {key.label}", why, "--csr-out FOLDER writes a request for this key")
+        hint = "name that key with --key KEY; or --csr-out FOLDER writes a request for this key"
+        raise Conflict(f"no certificate for {key.label}", why, hint)
 
     def _extract_certificates(self, file_name: str, data: bytes) -> str:
         """Return the certificates in a file's data as PEM, without the private key that it may also hold."""
@@ -261,11 +304,10 @@ class KeyPlanner:
         return Step(action=IntegrationAction.ISSUE_CERTIFICATE, says=says, inputs=inputs.stored())
 
     def _installed_certificate(self, key: ServiceKey) -> ServiceCertificate | None:
-        """Return the certificate that a new one succeeds: that of the same type of key, or else any."""
+        """Return the certificate that a new one succeeds."""
         if self.before is None:
             return None
-        predecessor = min(self.before.keys, key=lambda installed: installed.kind != key.kind)
-        return read_certificates(predecessor.certificate, f"the record of {self.before}")[0]
+        return read_certificates(predecessor(self.before, key).certificate, f"the record of {self.before}")[0]
 
     def _kept_days(self, installed: ServiceCertificate | None, ca_pem: str) -> int:
         """Return the installed lifetime. One above the default is cut to what the CA has left."""
@@ -287,16 +329,23 @@ class KeyPlanner:
         return ",".join(default if attribute.lower() in dropped else attribute for attribute in attributes)
 
     def _ca_certificate(self, integration: Integration) -> str:
-        """Return the CA's certificate, followed by any others, as PEM.
+        """Return the CA's certificate, followed by any others, as PEM. Installed issuers complete its chain.
 
-        It is looked up during planning, so that a missing certificate is noticed before any key is created. Without
-        --ca-cert it is the one in the installed chain, unless the token has one that expires later.
+        It is looked up during planning, so that a missing certificate is noticed before any key is created.
         """
-        source = self.options.certificates
         if not integration.server_names:
             raise UsageError(
                 "--ca-key", "it issues only server certificates", "--server-name NAME, or --csr-out FOLDER"
             )
+        ca_key = self.options.certificates.ca_key
+        if ca_key not in self._ca_chains:
+            now = self.connection.clock.now()
+            self._ca_chains[ca_key] = complete_chain(self._find_ca_certificate(), _issuers(self.before), now)
+        return self._ca_chains[ca_key]
+
+    def _find_ca_certificate(self) -> str:
+        """Return --ca-cert, or else the installed chain, unless the token has a CA certificate that expires later."""
+        source = self.options.certificates
         connection, replicas = self.hsm.ca_access(source.ca_token)
         certificates = connection.use(KeyCertificates)
         name = KeyName.parse(source.ca_key)
@@ -380,7 +429,7 @@ class ServiceKeyStep:
         days = self._inputs.days
         return hsm.certificates.create_self_signed(
             hsm.replicas, name, self._subject, "", days, ca=False, seconds=seconds_left()
-        )
+        ).pem
 
     def _create_csr(self) -> bytes:
         """Return a certificate signing request as PEM.
@@ -388,7 +437,7 @@ class ServiceKeyStep:
         The empty argument is the hash algorithm, left at its default.
         """
         hsm = self.hsm
-        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left())
+        return hsm.certificates.request(hsm.replicas, name_of(self._key), self._subject, "", seconds=seconds_left()).pem
 
     @property
     def _inputs(self) -> ServiceCertificateInputs:
@@ -423,10 +472,6 @@ def generated_label(integration: Integration, kind: str) -> str:
 
 def _default_subject(integration: Integration) -> str:
     return f"CN={next(iter(integration.server_names), integration.name)}"
-
-
-def _has_issuers(key: ServiceKey) -> bool:
-    return key.certificate.count("-----BEGIN CERTIFICATE-----") > 1
 
 
 def _issuers(integration: Integration | None) -> str:

@@ -227,11 +227,12 @@ class IntegrationPlans(Service):
         warnings = [
             f"{finding.says} (" + finding.fix + ")" for finding in findings if finding.level is FindingLevel.WARN
         ]
+        kept_issuers = key_planner.kept_issuers(integration)
         plan = self._build_plan(
             f"{'update' if change.before else 'set up'} {integration}: "
             f"{integration.product} with {integration.library}",
             change,
-            (*key_planner.steps(integration), *host_steps(change, files, service)),
+            (*key_planner.steps(integration), *host_steps(change, files, service, kept=kept_issuers)),
             (
                 *site_preconditions,
                 required(*NO_FILE_REPLACED, [foreign_finding(integration, foreign_paths)]),

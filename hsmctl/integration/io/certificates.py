@@ -15,10 +15,11 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.base.certificate_signatures import subject_of
+from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import Blank
 from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding
+from hsmctl.base.text_format import printable
 from hsmctl.integration.rules.finding import bad, ok, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import ServiceCertificate
@@ -48,10 +49,28 @@ def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, installed_pem
         installed_pem: The server's present certificates, which supply the issuers that those lack.
     """
     first, *others = x509.load_pem_x509_certificates((leaf_pem + issuers_pem).encode())
-    chain = CertificateChain.of(first, others, now, _readable_certificates(installed_pem))
+    chain = CertificateChain.of(first, others, now, certificates_in(installed_pem))
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
     return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
+
+
+def with_known_root(key: ServiceKey, root_pem: str) -> ServiceKey:
+    """Return the key with the earlier root if its chain has none, so that `check` asks for the missing issuer.
+
+    A root that has the name of that issuer and has not signed is known to be outdated.
+    """
+    missing = issuer_of(certificates_in(key.certificate)[-1])
+    if key.root or any(subject_of(root) == missing for root in certificates_in(root_pem)):
+        return key
+    return replace(key, root=root_pem)
+
+
+def complete_chain(ca_pem: str, installed_pem: str, now: datetime) -> str:
+    """Return a CA's certificates, followed by the installed issuers that they lack."""
+    first, *others = x509.load_pem_x509_certificates(ca_pem.encode())
+    chain = CertificateChain.of(first, others, now, certificates_in(installed_pem))
+    return ca_pem + _to_pem(*(issuer for issuer in chain.path[1:] if issuer not in others))
 
 
 def root_of(ca_pem: str, now: datetime) -> str:
@@ -76,7 +95,7 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
     chain_name = f"the chain of {key.label}"
     fix = (
         integration.command("apply").with_changes(options={"--cert": Blank("FILE")})
-        + ", with the certificate and those of all its issuers"
+        + ", with the certificate and those of all its issuers, including the root"
     )
     if fault := chain.fault(now):
         return bad(check_name, f"{chain_name} is not valid: {fault}", fix)
@@ -85,11 +104,9 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
             check_name, f"{chain_name} is verified up to its root" if chain.path[1:] else f"{key.label} is self-signed"
         )
     if key.root:
-        return warn(
-            check_name,
-            f"{chain_name} lacks the intermediate certificate {chain.missing_issuer}, and does not reach its root",
-            fix,
-        )
+        root = printable(read_certificates(key.root, f"the record of {integration}")[0].subject)
+        says = f"{chain_name} lacks the issuer {chain.missing_issuer}, and does not reach its root {root}"
+        return warn(check_name, says, fix)
     if chain.intermediates:  # CAs hand out chains without their root
         return ok(
             check_name,
@@ -109,7 +126,7 @@ def _build_chain(pem: str, now: datetime) -> CertificateChain:
     return CertificateChain.of(first, others, now)
 
 
-def _readable_certificates(pem: str) -> list[x509.Certificate]:
+def certificates_in(pem: str) -> list[x509.Certificate]:
     """Return the certificates in a text that somebody may have edited."""
     certificates = []
     for block in re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", pem):

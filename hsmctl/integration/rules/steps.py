@@ -161,12 +161,13 @@ class IntegrationChange:
 
 
 def host_steps(
-    change: IntegrationChange, files: FileChanges, service: ServiceState, *, stops: bool = False
+    change: IntegrationChange, files: FileChanges, service: ServiceState, *, stops: bool = False, kept: str = ""
 ) -> Iterator[Step]:
     """Yield the steps on the host: back up, write, test, restart, check the handshake, and delete the backup.
 
     Args:
         files: What is written, by path; None deletes the file.
+        kept: The end of the sentence about the files, which names what they take over from the installed ones.
     """
     integration = change.integration
     yield Step(action=IntegrationAction.SAVE_FILES, says="back up the current files, to restore them if a test fails")
@@ -177,7 +178,7 @@ def host_steps(
         )
     yield Step(
         action=IntegrationAction.WRITE_FILES,
-        says=_describe_writes(integration, files),
+        says=_describe_writes(integration, files) + kept,
         effect=Effect.DESTROY if change.removes else Effect.CHANGE,
         undone_by="integration apply" if change.removes else "",
     )

@@ -20,9 +20,11 @@ from hsmctl.cluster.guards import Guards
 from hsmctl.connection import Service
 from hsmctl.key.changing.foreign_certificates import ForeignCertificates
 from hsmctl.key.creating.importing import KeyImportExport
-from hsmctl.key.finding.chain_warnings import replacement_warnings
+from hsmctl.key.finding.chain_warnings import renewed_issuer_warnings, replacement_warnings
 from hsmctl.key.finding.stored_chains import StoredChains
 from hsmctl.key.io.certificates import certified_key, validity_warnings
+from hsmctl.key.io.chains import readable_certificates
+from hsmctl.key.io.continuity import BreakKind, Continuity
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.renewal import RENAME_RECORD, Replacement, choose_replacement
@@ -106,32 +108,45 @@ class CertificateRenewal(Service):
 
         return self.connection.token_opener.read(replicas, seconds, read)
 
-    def check(self, renewal: Renewal, name: KeyName, file: str, *, chain: bool, seconds: float) -> list[str]:
-        """Refuse a renewal that would stop applications, or that a hold forbids; return warnings.
+    def check(
+        self, renewal: Renewal, name: KeyName, file: str, *, chain: bool, seconds: float
+    ) -> tuple[list[str], list[str]]:
+        """Refuse a renewal that would stop applications, or that a hold forbids; return its breaks, and other warnings.
 
         A saved certificate need not be valid any more, or there would be no way back.
         """
-        if renewal.replacement.old is None:
-            return []
-        old, *old_issuers = renewal.old_chain
-        what = f"cannot replace the certificate {old.title}"
+        old = renewal.replacement.old
+        if old is None:
+            return [], []
         is_way_back = Path(file).resolve().parent == self._saved_folder.resolve()
         for why in validity_warnings(replace(renewal.certificate, certificates=()), self.clock.now()):
             if not is_way_back:
-                raise Conflict(what, why, "give a certificate that is valid now")
-        stored = {key.der for key in renewal.objects}
-        _, *issuers = renewal.certificate.certificates
-        if old_issuers and not chain and any(issuer.template["value"] not in stored for issuer in issuers[:1]):
-            why = f"Java and jarsigner need the new issuer {issuers[0].says}, which is not stored"
-            repeat = Command("key cert import", cluster=SAME_CLUSTER, options={"--chain": True}, repeats=True)
-            raise Conflict(what, why, repeat)
-        der = bytes(renewal.certificate.template["value"])
-        if old_issuers and not issuers and not is_way_back and StoredChains(renewal.objects).lacks_issuer(der):
-            why = "Java and jarsigner need its new issuer, which is neither stored nor in the file"
-            raise Conflict(what, why, "add the issuer's certificate to the file, and give --chain")
+                raise _refusal(old, why, "give a certificate that is valid now")
+        breaks = self._breaks(renewal, old, chain=chain, is_way_back=is_way_back)
         if cluster_id := renewal.replica.known_cluster_id:
             self.use(Guards).check_hold(cluster_id).check()
-        return self.use(ForeignCertificates).check_owner(renewal.replica, renewal.objects, old, name, seconds)
+        return breaks, self.use(ForeignCertificates).check_owner(renewal.replica, renewal.objects, old, name, seconds)
+
+    def _breaks(self, renewal: Renewal, old: Key, *, chain: bool, is_way_back: bool) -> list[str]:
+        """Compare the token before and after. Raises Conflict if Java would be left without the new issuer."""
+        in_file = [bytes(member.template["value"]) for member in renewal.certificate.certificates]
+        stored = [key for key in renewal.objects if key.is_certificate]
+        added = in_file if chain else in_file[:1]
+        after = [*added, *(key.der for key in stored if key != old)]
+        if renewal.old_chain[1:] and in_file[1:] and in_file[1] not in after:
+            issuer = renewal.certificate.certificates[1].says
+            repeat = Command("key cert import", cluster=SAME_CLUSTER, options={"--chain": True}, repeats=True)
+            raise _refusal(old, f"Java and jarsigner need the new issuer {issuer}, which is not stored", repeat)
+        pair = readable_certificates([old.der, in_file[0]])
+        if len(pair) < 2:
+            return []
+        old_certificate, new_certificate = pair
+        continuity = Continuity.of_der((key.der for key in stored), after, self.clock.now())
+        if not is_way_back and (issuer := continuity.missing_only_issuer(old_certificate, new_certificate)):
+            why = f"Java and jarsigner need its new issuer {issuer}, which is neither stored nor in the file"
+            raise _refusal(old, why, "add the issuer's certificate to the file, and give --chain")
+        breaks = continuity.replacement_breaks(old_certificate, new_certificate)
+        return [found.says for found in breaks if not (is_way_back and found.kind is BreakKind.END)]
 
     def save(self, old_chain: Sequence[Key]) -> Path:
         """Write a certificate and its issuers to a file in the state folder; raise Unreachable if that fails."""
@@ -167,10 +182,10 @@ class CertificateRenewal(Service):
                     what = "the new certificate is stored, but the old one may still be there"
                     raise Partial(what, str(error), "run the same command again") from error
             self.use(CertificateNotes).note_stored(replica, token, deleted=replacement.old)
-        if replacement.old is None:
-            return stored, []
         objects = [key for key in dict.fromkeys((*renewal.objects, *stored)) if key not in replacement.strays]
-        return stored, list(replacement_warnings(replacement.old, objects))
+        warnings = list(replacement_warnings(replacement.old, objects)) if replacement.old else []
+        remaining = [key for key in objects if key != replacement.old]
+        return stored, [*warnings, *renewed_issuer_warnings(stored, remaining, self.clock.now())]
 
     def _delete(self, replica: Replica, token: Token, certificate: Key) -> None:
         """Delete a certificate unless a colleague has done so, and read that back."""
@@ -184,6 +199,10 @@ class CertificateRenewal(Service):
     @property
     def _saved_folder(self) -> Path:
         return self.connection.settings.state_folder / SAVED_FOLDER
+
+
+def _refusal(old: Key, why: str, hint: str) -> Conflict:
+    return Conflict(f"cannot replace the certificate {old.title}", why, hint)
 
 
 def _find_key(search: KeySearch, name: KeyName, replica: Replica) -> tuple[Key, list[Key] | None]:

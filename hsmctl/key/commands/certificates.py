@@ -40,12 +40,13 @@ from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, w
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
 from hsmctl.key.creating.importing import KeyImportExport
+from hsmctl.key.finding.chain_warnings import with_way_back
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.issuing import LONGEST_PATH
 from hsmctl.key.rules.renewal import name_for_renewal, renewal_command
-from hsmctl.key.using.certificates import KeyCertificates
+from hsmctl.key.using.certificates import KeyCertificates, shared_id_warnings
 from hsmctl.token.rules.key import Key, text
 from hsmctl.token.rules.key_data import CertificateSubject, Imported
 from hsmctl.token.rules.key_name import KeyName
@@ -137,14 +138,13 @@ def request_certificate(
 ) -> int:
     """Create a certificate signing request for a key in a cluster or token."""
     name = choice.key_name(key)
-    pem = session.connection.use(KeyCertificates).request(
+    pem, warnings = session.connection.use(KeyCertificates).request(
         choice.single_token(name.uri), name, subject, digest, seconds=choice.seconds
     )
     if is_signed_with_eddsa(pem):
         warn_if_typed(session, ("digest",), "with eddsa")
-    return session.show(
-        REQUESTED, write_or_return(key, "csr", out, pem), warnings=_missing_san_warnings("request", subject)
-    )
+    warnings += _missing_san_warnings("request", subject)
+    return session.show(REQUESTED, write_or_return(key, "csr", out, pem), warnings=warnings)
 
 
 @verb(
@@ -182,7 +182,7 @@ def sign_own_certificate(
     if path_length is not None and not ca:
         raise UsageError("--path-length", "it is only for CA certificates", "omit it, or add --ca")
     name = choice.key_name(key)
-    pem = session.connection.use(KeyCertificates).create_self_signed(
+    pem, warnings = session.connection.use(KeyCertificates).create_self_signed(
         choice.single_token(name.uri),
         name,
         subject,
@@ -194,7 +194,8 @@ def sign_own_certificate(
     )
     if is_signed_with_eddsa(pem):
         warn_if_typed(session, ("digest",), "with eddsa")
-    warnings = () if ca else _missing_san_warnings("certificate", subject)
+    if not ca:
+        warnings += _missing_san_warnings("certificate", subject)
     return session.show(SELFSIGNED, write_or_return(key, "certificate", out, pem), warnings=warnings)
 
 
@@ -293,7 +294,7 @@ def import_certificate(
         _advise_id(session, replicas[0], key_name, stored)
     warnings = (
         *validity_warnings(certificate, connection.clock.now()),
-        *connection.use(KeyCertificates).renewed_issuer_warnings(replicas, (stored, *issuers), seconds=choice.seconds),
+        *connection.use(KeyCertificates).chain_warnings(replicas, (stored, *issuers), seconds=choice.seconds),
     )
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
@@ -341,7 +342,7 @@ def _renew(
     service = session.connection.use(CertificateRenewal)
     old_label = None if label is None else label.encode(errors="surrogateescape")
     renewal = service.prepare(choice.single_token(), name, old_label, in_file, choice.seconds)
-    warnings = service.check(renewal, name, file, chain=chain, seconds=choice.seconds)
+    breaks, warnings = service.check(renewal, name, file, chain=chain, seconds=choice.seconds)
     old_chain = renewal.old_chain
     if old_chain:
         options: dict[str, OptionValue] = {"--chain": bool(old_chain[1:])}
@@ -349,6 +350,7 @@ def _renew(
             options["--label"] = text(renewal.replacement.identity.label)
         way_back = renewal_command(name_for_renewal(renewal.key), str(service.save(old_chain)), options)
         session.out.say(f"saved the old certificate {old_chain[0].title}; to go back: " + way_back)
+        warnings += with_way_back(breaks, way_back)
     try:
         (stored, *issuers), later_warnings = service.run(renewal, chain=chain, seconds=choice.seconds)
     except KeyboardInterrupt:
@@ -364,8 +366,6 @@ def _renew(
     certificate = renewal.certificate
     _note_skipped_certificates(session, choice, in_file, certificate.certificates, chain=chain)
     warnings += (*later_warnings, *validity_warnings(certificate, session.connection.clock.now()))
-    certificates = session.connection.use(KeyCertificates)
-    warnings += certificates.renewed_issuer_warnings(choice.single_token(), issuers, seconds=choice.seconds)
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings
     )
@@ -474,7 +474,8 @@ def list_certificates(session: Session, choice: TokenChoice) -> int:
         )
         for certificate in stored
     )
-    return session.show(CERTIFICATES, CertificateList(replica=replica, certificates=rows, unread=unread or None))
+    listing = CertificateList(replica=replica, certificates=rows, unread=unread or None)
+    return session.show(CERTIFICATES, listing, warnings=tuple(shared_id_warnings(stored, now)))
 
 
 certificates = Noun(

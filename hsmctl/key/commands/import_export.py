@@ -45,6 +45,7 @@ from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.key.rules.renewal import RENAME_RECORD, doubled_id_warnings
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.key.using.exporting import KeyExport
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -217,7 +218,11 @@ def import_key(
         objects = use(KeyImportExport).import_object(choice.single_token(), imported, wanted, seconds=choice.seconds)
     key, *certificates = objects
     _warn_about_copies(session, imported)
-    warnings = validity_warnings(imported, session.connection.clock.now())
+    chain = [part for part in objects if part.is_certificate]
+    warnings = (
+        *validity_warnings(imported, session.connection.clock.now()),
+        *use(KeyCertificates).chain_warnings(choice.single_token(), chain, seconds=choice.seconds),
+    )
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates, warnings=warnings)
 
 

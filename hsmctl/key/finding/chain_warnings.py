@@ -6,6 +6,7 @@ certificates of the token.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
@@ -56,15 +57,40 @@ def replacement_warnings(old: Key, objects: Sequence[Key]) -> Iterator[str]:
     return _unused_issuer_warnings([old], {old}, set(), objects, StoredChains(objects))
 
 
-def renewed_issuer_warnings(issuers: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
-    """Name the old certificates of issuers that were just stored. One with an id is a key's own, and is left out."""
+def added_chain_warnings(chain: Sequence[Key], objects: Sequence[Key], now: datetime) -> list[str]:
+    """Return what a certificate and its issuers break, now that they are stored beside the others."""
+    added = [member.der for member in chain]
+    others = [key.der for key in objects if key.is_certificate and key.der not in added]
+    if not others:
+        return []
+    from hsmctl.key.io.continuity import Continuity  # loads cryptography
+
+    continuity = Continuity.of_der(others, [*added, *others], now)
+    warnings = [found.says for first in continuity.after[:1] for found in continuity.addition_breaks(first)]
+    # No command is printed, because the issuers of a chain may have been stored before, for other keys.
+    titles = _all_names(member.title for member in chain)
+    return with_way_back(warnings, f"delete what is new of {titles}" if chain[1:] else f"delete {titles}")
+
+
+def with_way_back(warnings: Sequence[str], way_back: str) -> list[str]:
+    """Return the warnings about one change, of which the last says how to undo it."""
+    return [*warnings[:-1], *(f"{last}; to go back: " + way_back for last in warnings[-1:])]
+
+
+def renewed_issuer_warnings(chain: Sequence[Key], objects: Sequence[Key], now: datetime) -> Iterator[str]:
+    """Name the old certificates of CAs that were just stored, unless they are a key's own."""
     chains = StoredChains(objects)
-    for issuer in issuers:
-        if outdated := [old for old in chains.renewed_by(issuer, now) if not old.identity.key_id]:
+    for issuer in filter(is_ca_certificate, chain):
+        if outdated := list(filter(_is_only_an_issuer, chains.renewed_by(issuer, now))):
             yield (
                 f"{issuer.title} renews {_issuers(outdated)}, which Java and jarsigner can still take; to finish, run: "
                 + Command("key delete", *map(exact_uris(objects), outdated), cluster=SAME_CLUSTER)
             )
+
+
+def _is_only_an_issuer(certificate: Key) -> bool:
+    """Return whether it has no id, or the one that an integration gives the issuers that it stores."""
+    return certificate.identity.key_id in (b"", hashlib.sha256(certificate.der).digest()[:8])
 
 
 def _unused_issuer_warnings(

@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING
 
-from hsmctl.base.certificate_signatures import is_issued_by, issuer_of, subject_of
+from hsmctl.base.certificate_signatures import identifier_mismatch, is_issued_by, issuer_of, subject_of
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key
 from hsmctl.token.rules.key_name import KeyName
@@ -78,16 +78,19 @@ class StoredChains:
         return not any(is_issued_by(parsed, candidate) for candidate in (parsed, *namesakes))
 
     def renewed_by(self, issuer: Key, now: datetime) -> list[Key]:
-        """Return the certificates that the same CA has from the same issuer, and that `issuer` outlasts."""
+        """Return the certificates that the same CA has from the same issuer, which `issuer` continues and outlasts."""
         new = self._parsed.get(issuer)
         if new is None or new.not_valid_before_utc > now:
             return []
+        from hsmctl.key.io.continuity import authority_breaks  # loads cryptography
+
         return [
             other
             for other in self._by_subject[subject_of(new)]
             if self._is_same_ca(other, issuer)
             and self._issuer_names[other] == self._issuer_names[issuer]
             and self._parsed[other].not_valid_after_utc < new.not_valid_after_utc
+            and not any(authority_breaks(self._parsed[other], new, list(self._parsed.values())))
         ]
 
     def is_older(self, certificate: Key, other: Key) -> bool:
@@ -109,16 +112,21 @@ class StoredChains:
             self._by_subject.setdefault(subject, []).append(certificate)
 
     def _signers_of(self, certificate: Key) -> list[Key]:
-        """Return the certificates of the CA that has signed this one; none for a root."""
+        """Return the certificates of the CA that has signed this one; none for a root.
+
+        If some of them have the key identifier that it names, verifiers take only those.
+        """
         if certificate not in self._parsed:
             return []
         if certificate not in self._signers:
-            self._signers[certificate] = [
+            parsed = self._parsed[certificate]
+            signers = [
                 candidate
                 for candidate in self._by_subject.get(self._issuer_names[certificate], ())
-                if not self._is_same_ca(candidate, certificate)
-                and is_issued_by(self._parsed[certificate], self._parsed[candidate])
+                if not self._is_same_ca(candidate, certificate) and is_issued_by(parsed, self._parsed[candidate])
             ]
+            named = [signer for signer in signers if not identifier_mismatch(parsed, self._parsed[signer])]
+            self._signers[certificate] = named or signers
         return self._signers[certificate]
 
     def _replaces(self, other: Key, issuer: Key, now: datetime) -> bool:

@@ -1,4 +1,4 @@
-"""Builds and reads X.509 requests and certificates with `cryptography`; a token makes the signatures.
+"""Builds and reads X.509 certificates with `cryptography`; a token makes the signatures.
 
 `KeyCertificates` passes `public`, the DER public key of a key on a token, and `sign`, a function that signs with that
 key. The private key is never seen here. An *anchor* is the PEM certificate or chain of the CA that signs a cluster's
@@ -20,11 +20,9 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.cluster.io.ca_signing import check_issuer_name, issue_certificate, parse_csr
 from hsmctl.cluster.io.certificate_rules import check_anchor
-from hsmctl.key.io.alternative_names import alternative_names
-from hsmctl.key.io.subjects import parse_subject
-from hsmctl.key.io.token_keys import key_on_token, own_signature_hash, signature_hash
+from hsmctl.key.io.token_keys import key_on_token, signature_hash
 from hsmctl.token.rules.key import ObjectClass
-from hsmctl.token.rules.key_data import CertificateFacts, CertificateSubject, Imported, Sign
+from hsmctl.token.rules.key_data import CertificateFacts, Imported, Sign
 
 E = TypeVar("E", bound=x509.ExtensionType)
 _CLOCK_SKEW = timedelta(minutes=5)
@@ -32,14 +30,21 @@ _CLOCK_SKEW = timedelta(minutes=5)
 
 
 def new_certificate(
-    subject: x509.Name, public: CertificatePublicKeyTypes, now: datetime, end: datetime
+    subject: x509.Name,
+    public: CertificatePublicKeyTypes,
+    now: datetime,
+    end: datetime,
+    identifier: x509.SubjectKeyIdentifier | None,
 ) -> x509.CertificateBuilder:
-    """Return a certificate builder with the fields that every certificate has, except its issuer."""
+    """Return a certificate builder with the fields that every certificate has, except its issuer.
+
+    Without `identifier`, the key identifier is computed as OpenSSL does.
+    """
     builder = x509.CertificateBuilder().subject_name(subject).public_key(public)
     builder = (
         builder.serial_number(x509.random_serial_number()).not_valid_before(now - _CLOCK_SKEW).not_valid_after(end)
     )
-    return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+    return builder.add_extension(identifier or x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
 
 
 def key_usage(*, ca: bool, encrypts: bool = False) -> x509.KeyUsage:
@@ -127,45 +132,6 @@ def validity_warnings(imported: Imported, now: datetime) -> tuple[str, ...]:
         elif start > now:
             warnings.append(f"the certificate {certificate.says} is not valid before {start:%Y-%m-%d %H:%M} UTC")
     return tuple(warnings)
-
-
-def signing_request(public: bytes, subject: CertificateSubject, sign: Sign, hash_name: str) -> bytes:
-    """Create a certificate signing request, and return it as PEM."""
-    key = key_on_token(public, sign)
-    builder = x509.CertificateSigningRequestBuilder().subject_name(parse_subject(subject.name))
-    if names := alternative_names(subject.hosts, subject.uris, subject.emails):
-        builder = builder.add_extension(names, critical=False)
-    elif not subject.name:
-        raise UsageError("the subject is empty", "the request would have no name at all", "--subject CN=NAME")
-    request = builder.sign(key, own_signature_hash(key, hash_name))
-    return request.public_bytes(serialization.Encoding.PEM)
-
-
-def self_signed_certificate(
-    public: bytes,
-    subject: CertificateSubject,
-    sign: Sign,
-    hash_name: str,
-    now: datetime,
-    days: int,
-    *,
-    ca: bool,
-    path_length: int | None = None,
-) -> bytes:
-    """Create a self-signed certificate that is valid for `days`, and return it as PEM."""
-    key = key_on_token(public, sign)
-    name = parse_subject(subject.name)
-    if not name:
-        raise UsageError("the subject is empty", "it is also the issuer, which needs a name", "--subject CN=NAME")
-    builder = (
-        new_certificate(name, key.public_key(), now, now + timedelta(days=days))
-        .issuer_name(name)
-        .add_extension(x509.BasicConstraints(ca=ca, path_length=path_length), critical=True)
-        .add_extension(key_usage(ca=ca), critical=True)
-    )
-    if names := alternative_names(subject.hosts, subject.uris, subject.emails):
-        builder = builder.add_extension(names, critical=False)
-    return builder.sign(key, own_signature_hash(key, hash_name)).public_bytes(serialization.Encoding.PEM)
 
 
 def is_signed_with_eddsa(pem: bytes) -> bool:

@@ -12,7 +12,7 @@ from functools import partial
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import rsa
-from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.certificate_signatures import extensions_fault, subject_of
@@ -21,6 +21,7 @@ from hsmctl.base.errors import Conflict, UsageError
 from hsmctl.base.text_format import printable
 from hsmctl.cluster.io.ca_signing import check_issuer_name
 from hsmctl.key.io.alternative_names import alternative_names, name_text
+from hsmctl.key.io.ca_identity import CaIdentity
 from hsmctl.key.io.certificates import certificate_facts, certified_key, extension, key_usage, new_certificate
 from hsmctl.key.io.chains import CertificateChain, is_root
 from hsmctl.key.io.constraints import constraint_violations
@@ -59,7 +60,12 @@ class CheckedRequest:
             raise UsageError("cannot issue the certificate", "the request has no subject", "--subject CN=NAME")
 
     def issue(
-        self, chain: Sequence[bytes], sign: Sign, now: datetime, stored_issuers: Sequence[bytes] = ()
+        self,
+        chain: Sequence[bytes],
+        sign: Sign,
+        now: datetime,
+        stored_issuers: Sequence[bytes] = (),
+        stored: Sequence[bytes] = (),
     ) -> IssuedCertificate:
         """Build the certificate, have it signed with `sign`, and return it with its chain and warnings.
 
@@ -73,6 +79,7 @@ class CheckedRequest:
             chain: The CA's certificate, followed by any others that the operator gave, as DER.
             stored_issuers: Further issuers from the token that complete the chain. The operator has not named them, and
                 they may be outdated.
+            stored: Certificates of the token. If one of them makes the requesting key a CA, the new one continues it.
         """
         issuer, *others = (x509.load_der_x509_certificate(der) for der in chain)
         authorities = CertificateChain.of(issuer, others, now)
@@ -92,7 +99,11 @@ class CheckedRequest:
             raise Conflict("clients would reject the certificate", violation, fix)
         ca_signing_key = key_on_token(certified_key(chain[0]), sign)
         expiry = self._order.expiry(now, issuer.not_valid_after_utc)
-        builder = new_certificate(self._subject, self._request.public_key(), now, expiry).issuer_name(issuer.subject)
+        public = self._request.public_key()
+        public_der = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        identity = CaIdentity.of(public_der, self._subject, [*stored, *chain])
+        identifier = identity.identifier or self._requested_identifier()
+        builder = new_certificate(identity.subject, public, now, expiry, identifier).issuer_name(issuer.subject)
         # Verifiers compare this identifier with the one in the CA's certificate, however that was computed.
         issuer_key_id = extension(issuer, x509.SubjectKeyIdentifier) or x509.SubjectKeyIdentifier.from_public_key(
             ca_signing_key.public_key()
@@ -104,7 +115,7 @@ class CheckedRequest:
         comparison = RequestComparison(
             self._request, certificate, self._order, partial(self._permits, authorities, now)
         )
-        warnings = [*_issuer_warnings(authorities, expiry), *comparison.warnings()]
+        warnings = [*identity.warnings, *_issuer_warnings(authorities, expiry), *comparison.warnings()]
         if fault := authorities.fault(now, _new_levels(self._order)):
             warnings.append(f"clients refuse the CA's stored chain: {fault}")
         server_chain = [certificate]
@@ -119,6 +130,11 @@ class CheckedRequest:
             warnings=tuple(warnings),
             missing_issuer=authorities.missing_issuer,
         )
+
+    def _requested_identifier(self) -> x509.SubjectKeyIdentifier | None:
+        """Return the key identifier that a CA asks for, since it may have issued certificates under it."""
+        requested = extension(self._request, x509.SubjectKeyIdentifier)
+        return requested if self._order.is_for_ca and requested and requested.digest else None
 
     def _permits(self, authorities: CertificateChain, now: datetime, order: CertificateOrder) -> bool:
         """Return whether the CAs would allow another order for this request."""

@@ -126,18 +126,18 @@ class RequestComparison:
         advice = self._advice(wanted) if len(without_option) < len(requested) else ""
         asked = "the request's extendedKeyUsage"
         if issued is None:
-            yield f"{asked} limits the CA to {_names_of(requested)}, but the certificate has no such limit{advice}"
+            yield f"{asked} limits the CA to {names_of(requested)}, but the certificate has no such limit{advice}"
         elif dropped := [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in requested and oid not in issued]:
             yield f"{asked} asks for {' and '.join(dropped)} use, which was left out{advice}"
         elif added := [oid for oid in issued if oid not in requested]:
-            yield f"{asked} lacks {_names_of(added)}, which the certificate permits{advice}"
+            yield f"{asked} lacks {names_of(added)}, which the certificate permits{advice}"
         if without_option:
-            yield _not_issued(f"{asked} asks for {_names_of(without_option)}")
+            yield _not_issued(f"{asked} asks for {names_of(without_option)}")
 
     def _key_usage(self, usage: x509.KeyUsage) -> Iterator[str]:
         key = self.request.public_key()
-        requested = _usages(usage)
-        issued = _usages(extension(self.certificate, x509.KeyUsage))
+        requested = usages_of(usage)
+        issued = usages_of(extension(self.certificate, x509.KeyUsage))
         # Many templates ask for these whatever the key is.
         impossible = set() if isinstance(key, rsa.RSAPublicKey) else {"keyEncipherment", "dataEncipherment"}
         if not isinstance(key, ec.EllipticCurvePublicKey):
@@ -163,7 +163,7 @@ class RequestComparison:
             yield f"the request's subjectAltName has other names: {names}; to keep them, omit --host"
 
     def _other(self, requested: x509.ExtensionType) -> Iterator[str]:
-        asked = f"the request asks for {_names_of([requested.oid])}"
+        asked = f"the request asks for {names_of([requested.oid])}"
         issued = extension(self.certificate, type(requested)) if options_for(requested) else None
         options = options_for(requested) - {None}
         if not options:
@@ -186,14 +186,16 @@ class RequestComparison:
         return f"; to keep it, issue it with {options.strip()}"
 
 
-def _usages(usage: x509.KeyUsage | None) -> list[str]:
+def usages_of(usage: x509.KeyUsage | None) -> list[str]:
+    """Return OpenSSL's names of the key usages."""
     names = [name for attribute, name in _KEY_USAGES.items() if getattr(usage, attribute, False)]
     if usage and usage.key_agreement:  # the last two can be read only then
         names += ["encipherOnly"] * usage.encipher_only + ["decipherOnly"] * usage.decipher_only
     return names
 
 
-def _names_of(oids: Iterable[x509.ObjectIdentifier]) -> str:
+def names_of(oids: Iterable[x509.ObjectIdentifier]) -> str:
+    """Return OpenSSL's names of purposes or extensions, as a list in a sentence."""
     return ", ".join(_OID_NAMES.get(oid, oid.dotted_string) for oid in oids)
 
 

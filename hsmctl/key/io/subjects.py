@@ -13,6 +13,7 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from hsmctl.base.errors import UsageError
+from hsmctl.base.text_format import printable
 
 _NAMES = {
     NameOID.COMMON_NAME: "CN commonName",
@@ -66,6 +67,15 @@ def parse_subject(text: str) -> x509.Name:
         raise _invalid_subject_error(
             text, str(error) or "a backslash or # begins an invalid escape (RFC 4514)"
         ) from error
+
+
+def subject_difference(old: x509.Name, new: x509.Name) -> str:
+    """Say how the subject of a CA's new certificate differs from the old one; empty if it does not."""
+    if old == new:
+        return ""
+    if set(old) == set(new):
+        return "its subject has the same parts in another order (OpenSSL prints them in reverse)"
+    return f"it has another subject, {printable(new.rfc4514_string())}"
 
 
 def _rfc4514_parts(text: str, separator: str) -> Iterator[str]:

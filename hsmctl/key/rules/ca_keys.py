@@ -25,4 +25,9 @@ def find_ca_keys(objects: Sequence[Key]) -> frozenset[Key]:
 
 def has_ca_word(part: Key) -> bool:
     """Return whether the label has a word such as `ca` or `root`."""
-    return any(word.lower() in _CA_WORDS for word in _WORD_BREAK.split(text(part.identity.label)))
+    return sounds_like_ca(text(part.identity.label))
+
+
+def sounds_like_ca(name: str) -> bool:
+    """Return whether a label or a common name has a word such as `ca` or `root`."""
+    return any(word.lower() in _CA_WORDS for word in _WORD_BREAK.split(name))

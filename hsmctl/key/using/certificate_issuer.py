@@ -13,7 +13,7 @@ from hsmctl.key.finding.public_keys import signer
 from hsmctl.key.io.issuing import CheckedRequest
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.issuing import CertificateOrder, IssuedCertificate
-from hsmctl.key.using.certificates import KeyCertificates
+from hsmctl.key.using.certificates import KeyCertificates, earlier_certificates
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.key_name import KeyName
@@ -67,7 +67,8 @@ class CertificateIssuer(Service):
             # Each certificate's DER encoding is its PKCS#11 attribute `value`. The CA's own comes first.
             chain = [bytes(certificate.template["value"]) for certificate in (ca_certificate, *file_certificates)]
             stored_issuers = [] if file_certificates else certificates.stored_issuers(search, chain[0])
-            issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers)
+            stored = earlier_certificates(search, ca=order.is_for_ca)
+            issued = request.issue(chain, signer(token, key), self.clock.now(), stored_issuers, stored)
         fields = {"on": replica.name, "key": uri_of(key.identity), "profile": order.purposes[0], "names": issued.names}
         self.journal.append("certificate-issued", {**fields, "purposes": order.purposes, "certificate": issued.facts})
         return issued

@@ -7,17 +7,19 @@ In searches, PKCS#11's class 1 is a certificate and class 3 a private key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache, partial
 
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.pem import PemBlock
+from hsmctl.base.text_format import printable
 from hsmctl.cluster.certificate_notes import CertificateNotes
+from hsmctl.cluster.io.seen_certificates import summarize_der_certificate
 from hsmctl.connection import Service
-from hsmctl.key.finding.chain_warnings import renewed_issuer_warnings
+from hsmctl.key.finding.chain_warnings import added_chain_warnings, renewed_issuer_warnings
 from hsmctl.key.finding.public_keys import (
     known_public_key,
     own_public_key,
@@ -31,12 +33,13 @@ from hsmctl.key.io.certificates import (
     certified_key,
     cluster_certificate,
     load_cluster_ca,
-    self_signed_certificate,
-    signing_request,
     validity_period,
 )
 from hsmctl.key.io.chains import chain_of, is_newer, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.self_signing import SelfSigned, self_signed_certificate, signing_request
+from hsmctl.state.rules.certificate_list import successor_with_same_id
+from hsmctl.state.rules.shared_ids import shared_id_fix, shared_id_risk
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -71,15 +74,17 @@ class KeyCertificates(Service):
 
     def request(
         self, replicas: Sequence[Replica], name: KeyName, subject: CertificateSubject, digest: str, *, seconds: float
-    ) -> bytes:
+    ) -> SelfSigned:
         """Create a certificate signing request in PEM format; `digest` names the hash algorithm.
 
         Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
 
-        def sign_request(replica: Replica, token: Token) -> bytes:
-            private, public = _find_private_and_public(replica, token, name)
-            return signing_request(public, subject, signer(token, private), digest)
+        def sign_request(replica: Replica, token: Token) -> SelfSigned:
+            search = KeySearch.for_token(token)
+            private = search.find_part(name, (ObjectClass.PRIVATE,), replica.name)
+            stored = earlier_certificates(search, ca=False)
+            return signing_request(public_key_of(token, private), subject, signer(token, private), digest, stored)
 
         return self.connection.token_opener.change(replicas, seconds, sign_request)
 
@@ -94,16 +99,20 @@ class KeyCertificates(Service):
         ca: bool,
         path_length: int | None = None,
         seconds: float,
-    ) -> bytes:
+    ) -> SelfSigned:
         """Create a self-signed certificate in PEM format; `digest` names the hash algorithm.
 
         Raises Conflict if the name matches no private key, or its public key is not on the token.
         """
 
-        def sign_certificate(replica: Replica, token: Token) -> bytes:
-            private, public = _find_private_and_public(replica, token, name)
+        def sign_certificate(replica: Replica, token: Token) -> SelfSigned:
+            search = KeySearch.for_token(token)
+            private = search.find_part(name, (ObjectClass.PRIVATE,), replica.name)
+            public = public_key_of(token, private)
+            stored = earlier_certificates(search, ca=ca)
+            sign = signer(token, private)
             return self_signed_certificate(
-                public, subject, signer(token, private), digest, self.clock.now(), days, ca=ca, path_length=path_length
+                public, subject, sign, digest, self.clock.now(), days, ca=ca, path_length=path_length, stored=stored
             )
 
         return self.connection.token_opener.change(replicas, seconds, sign_certificate)
@@ -312,19 +321,18 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.read(replicas, seconds, count)
 
-    def renewed_issuer_warnings(
-        self, replicas: Sequence[Replica], imported: Sequence[Key], *, seconds: float
-    ) -> tuple[str, ...]:
-        """Return a warning for each imported CA certificate that has an older one beside it."""
-        issuers = [key for key in imported if is_ca_certificate(key)]
-        if not issuers:
-            return ()
+    def chain_warnings(self, replicas: Sequence[Replica], imported: Sequence[Key], *, seconds: float) -> list[str]:
+        """Return what the CAs of an imported chain break, and the older certificates that they renew."""
+        if not any(map(is_ca_certificate, imported)):
+            return []
 
-        def read(_: Replica, token: Token) -> tuple[str, ...]:
+        def read(_: Replica, token: Token) -> list[str]:
             search = KeySearch.for_token(token)
             search.try_certificates()
-            stored = [key for key in search.keys if any(key.der == issuer.der for issuer in issuers)]
-            return tuple(renewed_issuer_warnings(stored, search.keys, self.clock.now()))
+            stored = [key for key in search.keys if any(key.der == member.der for member in imported)]
+            now = self.clock.now()
+            breaks = added_chain_warnings(imported, search.keys, now)
+            return [*breaks, *renewed_issuer_warnings(stored, search.keys, now)]
 
         return self.connection.token_opener.read(replicas, seconds, read)
 
@@ -332,6 +340,16 @@ class KeyCertificates(Service):
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
         facts = certificate_facts(bytes(certificate.template["value"]))
         return datetime.fromisoformat(facts.not_before) <= self.clock.now(), facts.not_after
+
+
+def earlier_certificates(search: KeySearch, *, ca: bool) -> list[bytes]:
+    """Return the stored certificates that a new one may have to continue, DER.
+
+    Only for a CA are all of them read, which is slow on a cluster; otherwise those that the search has met will do.
+    """
+    if ca:
+        search.try_certificates()
+    return [key.der for key in search.keys if key.is_certificate]
 
 
 def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes, now: datetime) -> tuple[str, ...]:
@@ -357,6 +375,19 @@ def renewal_warnings(certificates: Sequence[Key], named: Key, der: bytes, now: d
                 + Command("key cert export", name, cluster=SAME_CLUSTER)
             )
     return tuple(warnings)
+
+
+def shared_id_warnings(stored: Sequence[StoredCertificate], now: datetime) -> Iterator[str]:
+    """Name each old certificate that still has the id of its successor, as `status` does."""
+    certificates = []
+    for certificate in stored:
+        identity = certificate.key.identity
+        if seen := summarize_der_certificate(certificate.key.der, str(identity)):
+            certificates.append(replace(seen, key_id=identity.key_id.hex(), has_key=certificate.has_private))
+    for old in certificates:
+        if successor := successor_with_same_id(old, certificates, now):
+            fix = shared_id_fix(old, successor, SAME_CLUSTER)
+            yield f"the old certificate {printable(old.name)} {shared_id_risk(successor)}; " + str(fix)
 
 
 def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:

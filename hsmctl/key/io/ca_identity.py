@@ -1,0 +1,51 @@
+"""Keeps the name and key identifier of a CA when its key gets another certificate.
+
+Every certificate that the CA has issued refers to it by both. Tools compute the identifier in different ways, so it
+cannot be derived from the key again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from cryptography import x509
+
+from hsmctl.base.certificate_signatures import subject_of
+from hsmctl.base.text_format import shell_word
+from hsmctl.key.io.certificates import certified_key, extension, is_authority
+from hsmctl.key.io.chains import readable_certificates
+from hsmctl.key.io.subjects import subject_difference
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CaIdentity:
+    """The subject and key identifier for a new certificate or request."""
+
+    subject: x509.Name
+    identifier: x509.SubjectKeyIdentifier | None = None
+    """That of the key's CA certificate; None if there is none."""
+    warnings: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, public: bytes, subject: x509.Name, stored: Iterable[bytes]) -> CaIdentity:
+        """Continue the CA certificate of a public key among `stored`; all are DER.
+
+        Of several, one with this subject is taken, and then the one that expires last.
+        """
+        own = readable_certificates(der for der in stored if certified_key(der) == public)
+        earlier = max(
+            filter(is_authority, own), key=lambda ca: (subject_of(ca) == subject, ca.not_valid_after_utc), default=None
+        )
+        if earlier is None:
+            return cls(subject=subject)
+        identifier = extension(earlier, x509.SubjectKeyIdentifier)
+        earlier_subject = subject_of(earlier)
+        if difference := subject_difference(earlier_subject, subject):
+            warning = (
+                f"what this CA has issued will not verify under the new certificate: {difference}; to continue the "
+                f"stored certificate, give --subject {shell_word(earlier_subject.rfc4514_string())}"
+            )
+            return cls(subject=subject, identifier=identifier, warnings=(warning,))
+        # The stored name also has its ASN.1 string types, which some verifiers compare.
+        return cls(subject=earlier_subject, identifier=identifier)

@@ -1,0 +1,314 @@
+"""Compares a certificate with the one that it replaces, and names what worked before and will not work afterwards.
+
+`key cert import`, `key import` and `integration apply` all ask this one rule. It only finds the breaks; each command
+decides which it refuses, and which do not concern it. `before` and `after` are the certificates from which a verifier
+builds its chains: those on a token, or those that a server sends and its root.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from enum import Enum, auto
+from typing import NamedTuple
+
+from cryptography import x509
+from cryptography.x509.oid import NameOID
+
+from hsmctl.base.certificate_signatures import identifier_mismatch, is_issued_by, issuer_of, subject_of
+from hsmctl.base.text_format import join_first_names, printable
+from hsmctl.key.io.alternative_names import name_text
+from hsmctl.key.io.certificates import extension, is_authority
+from hsmctl.key.io.chains import CertificateChain, has_same_key, is_root, may_issue, paths_of, readable_certificates
+from hsmctl.key.io.constraints import constraint_violations
+from hsmctl.key.io.requested_extensions import names_of, usages_of
+from hsmctl.key.io.subjects import subject_difference
+from hsmctl.key.rules.ca_keys import sounds_like_ca
+from hsmctl.key.rules.issuing import CertificateProfile
+
+_Certificates = Sequence[x509.Certificate]
+_Path = tuple[x509.Certificate, ...]
+_Purpose = x509.ObjectIdentifier | None
+
+
+class BreakKind(Enum):
+    """What a renewal does not continue."""
+
+    ROOT = auto()
+    """The chain no longer leads to the root that clients trust."""
+    ISSUED = auto()
+    """What a CA has issued does not verify under its new certificate."""
+    SUBJECT = auto()
+    NAMES = auto()
+    PURPOSE = auto()
+    END = auto()
+    NAMESAKE = auto()
+    """Two CAs have one name and different keys."""
+
+
+class Break(NamedTuple):
+    """One thing that stops working."""
+
+    kind: BreakKind
+    says: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Continuity:
+    """The certificates that verifiers have before and after a change."""
+
+    before: _Certificates
+    after: _Certificates
+    now: datetime
+
+    @classmethod
+    def of_der(cls, before: Iterable[bytes], after: Iterable[bytes], now: datetime) -> Continuity:
+        """Parse both sides. A certificate that cannot be read is in no chain."""
+        return cls(before=readable_certificates(before), after=readable_certificates(after), now=now)
+
+    def missing_only_issuer(self, old: x509.Certificate, new: x509.Certificate) -> str:
+        """Return the issuer of `new` if that is left without any, where `old` had an issuer or a root; else empty."""
+        if not CertificateChain.of(old, self.before, self.now).path[1:]:
+            return ""
+        chain = CertificateChain.of(new, self.after, self.now)
+        return "" if chain.path[1:] else chain.missing_issuer
+
+    def replacement_breaks(
+        self,
+        old: x509.Certificate,
+        new: x509.Certificate,
+        purpose: _Purpose = None,
+        retired_names: Sequence[x509.GeneralName] = (),
+    ) -> Iterator[Break]:
+        """Yield what breaks if `new` takes the place of `old`.
+
+        Args:
+            purpose: The one extended key usage that matters, if it is known what uses the certificate.
+            retired_names: Alternative names that the operator has given up.
+        """
+        yield from self.addition_breaks(new, old)
+        if self._is_placeholder(old, new):
+            return
+        if is_root(new) and not is_root(old):
+            yield self_signed_break(old)
+        else:
+            yield from self.chain_breaks(old, new)
+        if self._acts_as_ca(old, new):
+            yield from authority_breaks(old, new, self.before)
+        else:
+            yield from name_breaks(old, [*(extension(new, x509.SubjectAlternativeName) or ()), *retired_names])
+            yield from _leaf_breaks(old, new, purpose)
+        if new.not_valid_after_utc.date() < old.not_valid_after_utc.date():
+            dates = f"on {new.not_valid_after_utc:%Y-%m-%d} instead of {old.not_valid_after_utc:%Y-%m-%d}"
+            yield Break(BreakKind.END, f"the new certificate expires earlier than the old one, {dates}")
+
+    def addition_breaks(self, new: x509.Certificate, old: x509.Certificate | None = None) -> Iterator[Break]:
+        """Yield what the CAs of a new chain break by standing beside the earlier ones. `new` may replace `old`."""
+        for added in filter(is_authority, self.after):
+            if added in self.before or (old and added == new):
+                continue
+            earlier = [ca for ca in self.before if is_authority(ca) and has_same_key(ca, added)]
+            differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
+            yield from min(differences, key=len, default=())  # it is enough to continue one of them
+        known = _ambiguous_authorities(old, self.before) if old else []
+        for ca in _ambiguous_authorities(new, self.after):
+            if not any(_is_same_ca(ca, other) for other in known):
+                known.append(ca)
+                yield Break(
+                    BreakKind.NAMESAKE,
+                    f"two stored CAs have the name {_name(ca)} and different keys; Java picks an issuer by its name, "
+                    "so jarsigner can get the wrong chain for a key of either",
+                )
+
+    def chain_breaks(self, old: x509.Certificate, start: x509.Certificate) -> Iterator[Break]:
+        """Yield a break if the chain from `start` does not lead where that of `old` did.
+
+        `start` is the new certificate, or the CA that is about to issue it.
+        """
+        old_chain = CertificateChain.of(old, self.before, self.now)
+        if not old_chain.path[1:]:
+            return
+        # Clients keep the old roots, whether or not the new chain comes with them.
+        old_roots = list(filter(is_root, self.before))
+        if lost := self._lost_anchor(old_chain, start, old_roots):
+            yield Break(BreakKind.ROOT, f"clients that trust only {lost} may refuse the new chain: {self._end(start)}")
+
+    def _lost_anchor(self, old_chain: CertificateChain, start: x509.Certificate, roots: _Certificates) -> str:
+        """Return the name of a CA that the old certificate led to, and that `start` does not; empty if none."""
+        working = self._working_paths(start, [*self.after, *roots])
+        new_roots = [path[-1] for path in working if is_root(path[-1])]
+        old_paths = self._working_paths(old_chain.path[0], self.before)
+        if old_roots := [path[-1] for path in old_paths if is_root(path[-1])]:
+            lost = (root for root in old_roots if not any(_stands_for(other, root) for other in new_roots))
+            return next(map(_name, lost), "")
+        top = old_chain.path[-1]
+        if self._fault(old_chain.path):  # clients refuse it already, so any root is a gain
+            return "" if new_roots or old_chain.missing_issuer else _name(top)
+        # CAs hand out chains without their root, so its name stands in for it.
+        return "" if any(issuer_of(path[-1]) == issuer_of(top) for path in working) else old_chain.missing_issuer
+
+    def _end(self, start: x509.Certificate) -> str:
+        """Say where the new chain ends."""
+        chain = CertificateChain.of(start, self.after, self.now)
+        if fault := self._fault(chain.path):
+            return fault
+        if chain.missing_issuer:
+            return f"the issuer {chain.missing_issuer} is missing"
+        return f"it leads to another root, {_name(chain.path[-1])}"
+
+    def _working_paths(self, first: x509.Certificate, pool: _Certificates) -> list[_Path]:
+        return [path for path in paths_of(first, pool) if not self._fault(path)]
+
+    def _fault(self, path: _Path) -> str:
+        first, *issuers = path
+        names = extension(first, x509.SubjectAlternativeName) or ()
+        purposes = [CertificateProfile.CA] if is_authority(first) else []
+        violations = constraint_violations(issuers, subject_of(first), names, purposes)
+        return CertificateChain(path, ()).fault(self.now) or next(violations, "")
+
+    def _acts_as_ca(self, old: x509.Certificate, new: x509.Certificate) -> bool:
+        """Return whether `old` is a CA's certificate.
+
+        OpenSSL lets every self-signed certificate issue others. So without the key usage of a CA, it takes another
+        sign: a name such as Root, a successor that is a CA, or something that it has issued.
+        """
+        if not may_issue(old):
+            return False
+        if extension(old, x509.KeyUsage) or not is_root(old):
+            return True
+        names = (str(name.value) for name in subject_of(old).get_attributes_for_oid(NameOID.COMMON_NAME))
+        has_ca_name = any(sounds_like_ca(name) for name in names if "." not in name)  # example.ca is a host
+        return has_ca_name or is_authority(new) or bool(_issued_by(old, self.before))
+
+    def _is_placeholder(self, old: x509.Certificate, new: x509.Certificate) -> bool:
+        """Return whether `old` only stood in until the key had a real certificate, as that of keytool does."""
+        is_real = not is_root(new) or is_authority(new)
+        return is_root(old) and is_real and not self._acts_as_ca(old, new)
+
+
+def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certificates) -> Iterator[Break]:
+    """Yield why certificates that a CA has issued under `old` would not verify under `new`.
+
+    Most of them are not among the `known` ones, so the two certificates of the CA decide.
+    """
+    issued = _issued_by(old, known)
+    victims = f"what {_name(old)} has issued"
+    if issued:
+        victims += f", such as {join_first_names(sorted(set(map(_name, issued))), 3)},"
+    if why := _identity_change(old, new, issued):
+        yield Break(BreakKind.ISSUED, f"{victims} will not verify under its new certificate: {why}")
+    elif why := _likely_change(old, new):
+        yield Break(BreakKind.ISSUED, f"{victims} may not verify under its new certificate: {why}")
+
+
+def self_signed_break(old: x509.Certificate) -> Break:
+    """Return the break of a self-signed certificate in the place of one that a CA has issued."""
+    issuer = printable(issuer_of(old).rfc4514_string())
+    says = f"the new certificate is self-signed, so clients that trust only {issuer} will refuse it"
+    return Break(BreakKind.ROOT, says)
+
+
+def name_breaks(old: x509.Certificate, names: Iterable[x509.GeneralName]) -> Iterator[Break]:
+    """Yield a break if `names` do not cover all alternative names of `old`."""
+    kept = {name_text(name).lower() for name in names}
+    lost = []
+    for name in extension(old, x509.SubjectAlternativeName) or ():
+        covering = {name_text(name).lower()}
+        if isinstance(name, x509.DNSName):
+            covering.add(f"*.{name.value.lower().partition('.')[2]}")
+        if kept.isdisjoint(covering):
+            lost.append(name_text(name))
+    if lost:
+        yield Break(BreakKind.NAMES, f"the new certificate is not valid for {printable(', '.join(lost))}")
+
+
+def _leaf_breaks(old: x509.Certificate, new: x509.Certificate, purpose: _Purpose) -> Iterator[Break]:
+    if subject_of(old) != subject_of(new):
+        subjects = f"{_name(new) or 'none'} instead of {_name(old) or 'none'}"
+        yield Break(BreakKind.SUBJECT, f"the new certificate has another subject: {subjects}")
+    if is_authority(new) and not is_authority(old):
+        yield Break(BreakKind.PURPOSE, "the new certificate is a CA certificate, and the old one was not")
+    elif why := _lost_purposes(old, new, purpose) or _lost_usage(old, new, "digitalSignature"):
+        yield Break(BreakKind.PURPOSE, f"the new certificate has another purpose: {why}")
+
+
+def _identity_change(old: x509.Certificate, new: x509.Certificate, issued: _Certificates) -> str:
+    """Return why verifiers do not take `new` for the CA of `old`; empty if they do."""
+    if not may_issue(new):
+        return "that is not a CA certificate"
+    if difference := subject_difference(subject_of(old), subject_of(new)):
+        return difference
+    if _has_other_identifier(old, new):
+        return "it has another key identifier"
+    mismatches = (identifier_mismatch(other, new) for other in issued if not identifier_mismatch(other, old))
+    return next((f"it has another {field}, by which they name their issuer" for field in mismatches if field), "")
+
+
+def _likely_change(old: x509.Certificate, new: x509.Certificate) -> str:
+    """Return a change that breaks some certificates, though the CA need not have issued any such."""
+    # A root shows in its own certificate how it names itself in the others.
+    if is_root(old) and (field := identifier_mismatch(old, new)):
+        return f"it has another {field}, by which this CA names itself"
+    old_levels = _path_length(old)
+    levels = _path_length(new)
+    if levels is not None and (old_levels is None or levels < old_levels):
+        return f"its path length is {levels}, and was {'unlimited' if old_levels is None else old_levels}"
+    if extension(new, x509.NameConstraints) not in (None, extension(old, x509.NameConstraints)):
+        return "it has other name constraints"
+    return _lost_purposes(old, new, None) or _lost_usage(old, new, "cRLSign")
+
+
+def _lost_purposes(old: x509.Certificate, new: x509.Certificate, purpose: _Purpose) -> str:
+    """Say which extended key usages are lost. A certificate without that extension permits all."""
+    old_purposes = extension(old, x509.ExtendedKeyUsage)
+    purposes = extension(new, x509.ExtendedKeyUsage)
+    if purposes is None or purpose in purposes:
+        return ""
+    if old_purposes is None:
+        return f"it permits only {names_of(purposes)}, and the old one had no limit"
+    lost = [oid for oid in old_purposes if oid not in purposes]
+    return f"it permits {names_of(purposes)}, but no longer {names_of(lost)}" if lost else ""
+
+
+def _lost_usage(old: x509.Certificate, new: x509.Certificate, name: str) -> str:
+    usage = extension(new, x509.KeyUsage)
+    is_lost = usage and name not in usages_of(usage) and name in usages_of(extension(old, x509.KeyUsage))
+    return f"its key usage lacks {name}" if is_lost else ""
+
+
+def _ambiguous_authorities(first: x509.Certificate, pool: _Certificates) -> list[x509.Certificate]:
+    """Return the CAs in a certificate's chains whose name a CA with another key has too."""
+    members = dict.fromkeys(path[-1] for path in paths_of(first, pool))
+    authorities = list(filter(is_authority, pool))
+    return [
+        member
+        for member in filter(is_authority, members)
+        if any(subject_of(other) == subject_of(member) and not has_same_key(other, member) for other in authorities)
+    ]
+
+
+def _issued_by(ca: x509.Certificate, known: _Certificates) -> list[x509.Certificate]:
+    return [other for other in known if is_issued_by(other, ca) and not has_same_key(other, ca)]
+
+
+def _stands_for(root: x509.Certificate, old_root: x509.Certificate) -> bool:
+    return _is_same_ca(root, old_root) and not _has_other_identifier(old_root, root)
+
+
+def _has_other_identifier(old: x509.Certificate, new: x509.Certificate) -> bool:
+    """Return whether both have a key identifier, and not the same. Verifiers do not compare a missing one."""
+    return len({extension(certificate, x509.SubjectKeyIdentifier) for certificate in (old, new)} - {None}) > 1
+
+
+def _is_same_ca(first: x509.Certificate, second: x509.Certificate) -> bool:
+    return subject_of(first) == subject_of(second) and has_same_key(first, second)
+
+
+def _path_length(ca: x509.Certificate) -> int | None:
+    constraints = extension(ca, x509.BasicConstraints)
+    return constraints.path_length if constraints else None
+
+
+def _name(certificate: x509.Certificate) -> str:
+    return printable(subject_of(certificate).rfc4514_string())

@@ -1,0 +1,146 @@
+"""A server's renewal is compared with what it has installed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+from support.key.holders import Holder, hosts, purposes
+from support.key.outside_ca import as_pem
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings.entries import ClientEntry
+
+pytestmark = pytest.mark.extended
+
+ANCIENT = Holder("CN=Ancient")
+ROOT = Holder("CN=Root")
+POLICY = Holder("CN=Policy")
+ISSUING = Holder("CN=Issuing")
+SECOND = Holder("CN=Second")
+SITE = Holder("CN=a.test", ca=False)
+ROOT_CERTIFICATE = ROOT.certificate()
+ISSUING_CERTIFICATE = ISSUING.certificate(ROOT)
+CROSS = ROOT.certificate(ANCIENT, days=20)
+NGINX = "--product nginx --server-name a.test --key site"
+SERVED = "/etc/hsmctl/integrations/web/ec.crt"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _keys(token):
+    for label, holder in (("site", SITE), ("issuing", ISSUING)):
+        (token.folder / "key.pem").write_bytes(holder.key_pem)
+        token.do(f"key import {token.folder}/key.pem --label {label} --for sign")
+
+
+def site(issuer, *extensions, **options):
+    return SITE.certificate(issuer, hosts("a.test"), *extensions, **options)
+
+
+def apply(world, *certificates, options="", code=0, verb="apply"):
+    Path("given.pem").write_bytes(as_pem(list(certificates)))
+    ran = world.do(f"integration {verb} web --cert given.pem {options}", code)
+    return ran.out + ran.err
+
+
+def warnings_of(said):
+    return [line for line in said.splitlines() if "warning" in line and "PIN" not in line]
+
+
+@pytest.fixture
+def web(world):
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, ROOT_CERTIFICATE, options=NGINX)
+    return world
+
+
+@pytest.mark.parametrize("given", [[], [ROOT_CERTIFICATE]])
+def test_a_known_root_counts_as_an_issuer_that_must_not_be_lost(world, given):
+    apply(world, site(ROOT), ROOT_CERTIFICATE, options=NGINX)
+    assert "CN=Issuing" in apply(world, site(ISSUING), *given, code=ExitCode.CONFLICT)
+
+
+def test_a_certificate_for_another_key_is_answered_with_the_option_for_that(web):
+    assert "--key KEY" in apply(web, ISSUING_CERTIFICATE, code=ExitCode.CONFLICT)
+
+
+def test_a_missing_higher_ca_is_named_until_it_is_given(web):
+    chain = [site(SECOND), SECOND.certificate(POLICY)]
+    (warning,) = warnings_of(apply(web, *chain))
+    assert "lacks the issuer CN=Policy" in warning
+    assert "CN=Policy" in web.problems()["chain"]
+    assert not warnings_of(apply(web, *chain, POLICY.certificate(ROOT)))
+    assert "chain" not in web.problems()
+
+
+def test_a_root_that_has_a_new_key_is_not_kept(web):
+    (warning,) = warnings_of(apply(web, site(SECOND), SECOND.certificate(Holder(ROOT.subject))))
+    assert "trust only CN=Root" in warning
+    assert "chain" not in web.problems()
+
+
+@pytest.mark.parametrize(
+    ("renewed", "words"),
+    [
+        (site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH), days=90, subject="CN=a.test,O=New"), None),
+        (site(ISSUING, purposes(ExtendedKeyUsageOID.CLIENT_AUTH)), "only clientAuth"),
+        (site(None), "self-signed"),
+    ],
+)
+def test_a_server_is_warned_only_of_what_its_clients_mind(web, renewed, words):
+    assert [words in warning for warning in warnings_of(apply(web, renewed))] == ([True] if words else [])
+
+
+def test_a_server_does_not_mind_an_issuer_with_a_new_key(web):
+    namesake = Holder(ISSUING.subject)
+    assert not warnings_of(apply(web, site(namesake), namesake.certificate(ROOT)))
+
+
+def test_java_minds_an_issuer_with_a_new_key(world):
+    options = "--product java --user app --key site"
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, options=options)
+    namesake = Holder(ISSUING.subject)
+    assert "two stored CAs" in apply(world, site(namesake), namesake.certificate(ROOT), verb="plan")
+
+
+@pytest.mark.parametrize("source", ["--cert new.pem", "--self-signed", "--ca-key issuing"])
+def test_a_name_that_other_sites_may_use_is_missed(world, source):
+    apply(world, site(ISSUING, hosts("a.test", "b.test")), ISSUING_CERTIFICATE, options=NGINX)
+    Path("new.pem").write_bytes(as_pem([site(ISSUING)]))
+    assert "not valid for b.test" in world.do(f"integration plan web {source}").out
+
+
+@pytest.mark.parametrize("source", ["--self-signed", "--ca-key ca --ca-cert ca.pem"])
+def test_a_certificate_that_is_yet_to_be_issued_is_compared_too(web, source):
+    assert "clients that trust only" in web.do(f"integration plan web {source}").out
+
+
+def test_a_renewed_ca_certificate_keeps_the_installed_issuers_above_it(world):
+    higher = POLICY.certificate(ROOT)
+    apply(world, site(ISSUING), ISSUING.certificate(POLICY), higher, ROOT_CERTIFICATE, options=NGINX)
+    Path("issuing.pem").write_bytes(as_pem([ISSUING.certificate(POLICY, days=900)]))
+    world.do("integration apply web --ca-key issuing --ca-cert issuing.pem --days 30")
+    assert x509.load_pem_x509_certificates(world.host.files[SERVED].content.encode())[-1] == higher
+
+
+@pytest.fixture
+def cross_signed(world):
+    world.as_cloudhsm()
+    world.context = replace(world.context, clients=(ClientEntry(name="app1", exec=("false",)),))
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, CROSS, options=NGINX)
+    return world
+
+
+def test_the_plan_names_each_issuer_that_it_keeps(cross_signed):
+    said = apply(cross_signed, site(ISSUING), verb="plan")
+    assert "keep the installed issuers CN=Issuing (until" in said
+    assert f"CN=Root (until {CROSS.not_valid_after_utc:%Y-%m-%d})" in said
+    assert not warnings_of(said)
+
+
+def test_the_step_for_an_issuer_that_expires_leaves_it_out(cross_signed):
+    assert "include the root" in " ".join(cross_signed.run("status").out.split())
+    assert "keep the installed" not in apply(cross_signed, site(ISSUING), ISSUING_CERTIFICATE, ROOT_CERTIFICATE)
+    assert "integration web" not in cross_signed.run("status").out

@@ -1,0 +1,168 @@
+"""A CA on a token is renewed as itself, and an import says what it breaks."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
+from support.integration.service_world import ServiceWorld
+from support.key.holders import Holder, purposes
+from support.key.outside_ca import as_pem
+
+pytestmark = pytest.mark.extended
+
+ROOT = Holder("CN=Root,O=Example")
+ISSUING = Holder("CN=Issuing")
+SIGNER = Holder("CN=signer", ca=False)
+CHAIN = [ISSUING.certificate(ROOT), ROOT.certificate(days=4000)]
+OTHER_IDENTIFIER = x509.SubjectKeyIdentifier(b"other")
+
+
+@pytest.fixture(scope="module")
+def token_world(tmp_path_factory):
+    world = ServiceWorld(tmp_path_factory.mktemp("authorities"))
+    with world.real.stack:
+        yield world
+
+
+@pytest.fixture
+def world(token_world, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    objects = token_world.real["alpha"].objects
+    for key in objects.find({}):
+        objects.destroy(key)
+    return token_world
+
+
+def import_key(world, holder, label, *certificates):
+    Path("key.pem").write_bytes(holder.key_pem + as_pem(list(certificates)))
+    return world.do(f"key import key.pem --label {label} --for sign")
+
+
+def import_certificates(world, options, *certificates):
+    Path("new.pem").write_bytes(as_pem(list(certificates)))
+    return world.do(f"key cert import new.pem {options}")
+
+
+def identifier_of(ran):
+    certificate = x509.load_pem_x509_certificate(ran.out.encode())
+    return certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+
+
+def write_request(holder, *extensions):
+    builder = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string(holder.subject))
+    for value in extensions:
+        builder = builder.add_extension(value, critical=False)
+    Path("request.pem").write_bytes(builder.sign(holder.key, hashes.SHA256()).public_bytes(Encoding.PEM))
+
+
+@pytest.fixture
+def root(world):
+    import_key(world, ROOT, "root", CHAIN[1])
+    return world
+
+
+def test_a_root_keeps_the_key_identifier_of_a_certificate_under_any_label(world):
+    import_key(world, ROOT, "root")
+    import_certificates(world, "--label elsewhere", CHAIN[1])
+    signed = world.do(f"key selfsign root --ca --subject {ROOT.subject}")
+    assert identifier_of(signed) == ROOT.identifier
+    assert "warning" not in signed.err
+
+
+def test_a_certificate_that_is_no_cas_passes_on_nothing(world):
+    import_key(world, SIGNER, "signer", SIGNER.certificate())
+    signed = world.do("key selfsign signer --ca --subject CN=Root")
+    assert identifier_of(signed) != SIGNER.identifier
+    assert "warning" not in signed.err
+
+
+@pytest.mark.parametrize("verb", ["selfsign root --ca", "csr root", "issue root request.pem --for ca"])
+def test_a_subject_as_openssl_prints_it_is_answered_with_the_right_one(root, verb):
+    write_request(ROOT)
+    said = root.do(f"key {verb} --subject 'O = Example, CN = Root'").err
+    assert "in another order" in said
+    assert "warning" not in root.do(f"key {verb} {re.search('give (--subject .*)', said)[1]}").err
+
+
+def test_the_stored_key_identifier_of_a_ca_beats_the_requested_one(root):
+    import_certificates(root, "--label issuing", CHAIN[0])
+    write_request(ISSUING, OTHER_IDENTIFIER)
+    assert identifier_of(root.do("key issue root request.pem --for ca --ca-cert key.pem")) == ISSUING.identifier
+
+
+@pytest.mark.parametrize(
+    ("purpose", "requested", "is_kept"), [("ca", b"other", True), ("client", b"other", False), ("ca", b"", False)]
+)
+def test_only_a_ca_gets_the_key_identifier_that_it_requests(root, purpose, requested, is_kept):
+    write_request(ISSUING, x509.SubjectKeyIdentifier(requested))
+    assert (identifier_of(root.do(f"key issue root request.pem --for {purpose}")).digest == requested) is is_kept
+
+
+def test_the_request_of_a_ca_carries_its_key_identifier_to_a_root_elsewhere(world):
+    import_key(world, ISSUING, "issuing", CHAIN[0])
+    request = x509.load_pem_x509_csr(world.do("key csr issuing --subject CN=Issuing").out.encode())
+    assert [requested.value for requested in request.extensions] == [ISSUING.identifier]
+
+
+def test_the_warning_of_a_break_has_the_way_back_which_gets_none(world):
+    old = SIGNER.certificate(ISSUING, days=5)
+    import_key(world, SIGNER, "signer", old)
+    new = SIGNER.certificate(ISSUING, purposes(x509.ExtendedKeyUsageOID.SERVER_AUTH))
+    said = import_certificates(world, "--key signer --replace", new).err
+    (way_back,) = re.findall(r"warning: .*another purpose.*; to go back: hsmctl (.*)", said)
+    assert "warning" not in world.do(way_back).err
+    assert world.do("key cert export signer").out.encode() == as_pem([old])
+
+
+def test_the_file_of_last_year_is_a_break(world):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING))
+    said = import_certificates(world, "--key signer --replace", SIGNER.certificate(ISSUING, days=20)).err
+    assert "expires earlier" in said
+
+
+def test_the_copy_of_a_renewed_ca_is_named_with_the_step_that_deletes_it(world):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
+    import_key(world, ISSUING, "issuing", CHAIN[0])
+    said = import_certificates(
+        world, "--key issuing --label issuing --replace", ISSUING.certificate(ROOT, days=900)
+    ).err
+    (step,) = re.findall(r"to finish, run: hsmctl (.*)", said)
+    assert "warning" not in world.do(f"{step} --confirm alpha").out
+    assert set(world.do("key cert list -o name").out.split()) == {"issuing", "signer", "signer-ca-2"}
+
+
+@pytest.fixture
+def changed_issuer(world):
+    """The signer's issuer is stored again as `next`, with another key identifier. Returns what that import said."""
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
+    return import_certificates(world, "--label next", ISSUING.certificate(ROOT, OTHER_IDENTIFIER, days=900)).err
+
+
+def test_an_issuer_that_does_not_continue_the_stored_one_is_not_advised_in_its_place(changed_issuer):
+    assert "such as CN=signer, will not verify" in changed_issuer
+    assert "to go back: delete next" in changed_issuer
+    assert "to finish" not in changed_issuer
+
+
+@pytest.mark.usefixtures("changed_issuer")
+@pytest.mark.parametrize(("label", "is_warned"), [("signer-ca-1", True), ("next", False)])
+def test_a_deletion_knows_which_key_identifier_a_chain_needs(world, label, is_warned):
+    assert ("breaks the chain" in world.do(f"key delete {label} --dry-run").out) is is_warned
+
+
+@pytest.mark.parametrize("has_key_in_file", [True, False])
+def test_an_import_warns_of_a_second_ca_with_the_same_name(world, has_key_in_file):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
+    namesake = Holder(ISSUING.subject)
+    tools = Holder("CN=tools", ca=False)
+    chain = [tools.certificate(namesake), namesake.certificate(ROOT)]
+    if has_key_in_file:
+        imported = import_key(world, tools, "tools", *chain)
+    else:
+        imported = import_certificates(world, "--label tools --chain", *chain)
+    assert "two stored CAs have the name CN=Issuing" in imported.err
