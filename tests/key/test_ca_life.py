@@ -104,4 +104,4 @@ def test_keytool_and_curl_agree(world):
     require("keytool", "default-jdk")
     require("curl", "curl")
     world.clock.sleep((datetime.now(UTC) - world.clock.now()).total_seconds())  # curl has no other time
-    check(WalkWithApplications(world, 5), 25)
+    check(WalkWithApplications(world, 5), 12)

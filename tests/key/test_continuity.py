@@ -193,6 +193,12 @@ def test_two_cas_with_one_name_are_a_break_when_a_key_meets_them(before, issuer,
     assert [found.kind for found in breaks(leaf(), LEAF.certificate(issuer), before, BOTH)] == kinds
 
 
+@pytest.mark.parametrize("holder", [Holder(LEAF.subject), LEAF], ids=["another key", "the same key"])
+def test_a_self_signed_certificate_of_openssl_is_no_ca_to_be_confused(holder):
+    added = holder.certificate(None, IS_CA, OTHER_IDENTIFIER, without=[x509.KeyUsage])
+    assert not list(Continuity(before=[OF_OPENSSL], after=[added, OF_OPENSSL], now=NOW).addition_breaks(added))
+
+
 def test_an_issuer_that_is_added_must_continue_the_stored_one():
     changed = ISSUING.certificate(ROOT, OTHER_IDENTIFIER)
     check(breaks(leaf(), leaf(), WHOLE, [*WHOLE, changed]), "another key identifier")

@@ -94,7 +94,7 @@ class Continuity:
             yield self_signed_break(old)
         else:
             yield from self.chain_breaks(old, new)
-        if self._acts_as_ca(old, new):
+        if self._was_ca(old, new):
             yield from authority_breaks(old, new, self.before)
         else:
             yield from name_breaks(old, [*(extension(new, x509.SubjectAlternativeName) or ()), *retired_names])
@@ -108,7 +108,7 @@ class Continuity:
         for added in filter(is_authority, self.after):
             if added in self.before or (old and added == new):
                 continue
-            earlier = [ca for ca in self.before if is_authority(ca) and has_same_key(ca, added)]
+            earlier = [ca for ca in self.before if has_same_key(ca, added) and _acts_as_ca(ca, self.before)]
             differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
             yield from min(differences, key=len, default=())  # it is enough to continue one of them
         known = _ambiguous_authorities(old, self.before) if old else []
@@ -167,24 +167,13 @@ class Continuity:
         violations = constraint_violations(issuers, subject_of(first), names, purposes)
         return CertificateChain(path, ()).fault(self.now) or next(violations, "")
 
-    def _acts_as_ca(self, old: x509.Certificate, new: x509.Certificate) -> bool:
-        """Return whether `old` is a CA's certificate.
-
-        OpenSSL lets every self-signed certificate issue others. So without the key usage of a CA, it takes another
-        sign: a name such as Root, a successor that is a CA, or something that it has issued.
-        """
-        if not may_issue(old):
-            return False
-        if extension(old, x509.KeyUsage) or not is_root(old):
-            return True
-        names = (str(name.value) for name in subject_of(old).get_attributes_for_oid(NameOID.COMMON_NAME))
-        has_ca_name = any(sounds_like_ca(name) for name in names if "." not in name)  # example.ca is a host
-        return has_ca_name or is_authority(new) or bool(_issued_by(old, self.before))
+    def _was_ca(self, old: x509.Certificate, new: x509.Certificate) -> bool:
+        return _acts_as_ca(old, self.before) or (may_issue(old) and is_authority(new))
 
     def _is_placeholder(self, old: x509.Certificate, new: x509.Certificate) -> bool:
         """Return whether `old` only stood in until the key had a real certificate, as that of keytool does."""
         is_real = not is_root(new) or is_authority(new)
-        return is_root(old) and is_real and not self._acts_as_ca(old, new)
+        return is_root(old) and is_real and not self._was_ca(old, new)
 
 
 def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certificates) -> Iterator[Break]:
@@ -284,8 +273,28 @@ def _ambiguous_authorities(first: x509.Certificate, pool: _Certificates) -> list
     return [
         member
         for member in filter(is_authority, members)
-        if any(subject_of(other) == subject_of(member) and not has_same_key(other, member) for other in authorities)
+        if any(
+            subject_of(other) == subject_of(member)
+            and not has_same_key(other, member)
+            and (_acts_as_ca(member, pool) or _acts_as_ca(other, pool))
+            for other in authorities
+        )
     ]
+
+
+def _acts_as_ca(certificate: x509.Certificate, known: _Certificates) -> bool:
+    """Return whether a certificate is that of a CA.
+
+    OpenSSL lets every self-signed certificate issue others. So without the key usage of a CA, it takes another sign: a
+    name such as Root, or something that it has issued.
+    """
+    if not may_issue(certificate):
+        return False
+    if extension(certificate, x509.KeyUsage) or not is_root(certificate):
+        return True
+    names = (str(name.value) for name in subject_of(certificate).get_attributes_for_oid(NameOID.COMMON_NAME))
+    has_ca_name = any(sounds_like_ca(name) for name in names if "." not in name)  # example.ca is a host
+    return has_ca_name or bool(_issued_by(certificate, known))
 
 
 def _issued_by(ca: x509.Certificate, known: _Certificates) -> list[x509.Certificate]:
