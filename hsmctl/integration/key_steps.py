@@ -266,7 +266,7 @@ class KeyPlanner:
             issuers = "".join(certificate.pem for certificate in supplied if certificate not in matching)
             installed = self.served_pem + _issuers(self.before)
             key = attach_chain(key, longest_valid.pem, issuers, installed, self.connection.clock.now())
-            return with_known_root(key, predecessor(self.before, key).root) if self.before else key
+            return with_known_root(key, predecessor(self.before, key)) if self.before else key
         why = f"every certificate in {', '.join(files)} belongs to another key"
         hint = "name that key with --key KEY; or --csr-out FOLDER writes a request for this key"
         raise Conflict(f"no certificate for {key.label}", why, hint)

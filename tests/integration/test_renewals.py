@@ -75,6 +75,12 @@ def test_a_missing_higher_ca_is_named_until_it_is_given(web):
     assert "chain" not in web.problems()
 
 
+def test_a_self_signed_placeholder_is_no_root_to_be_reached(world):
+    apply(world, site(None), options=NGINX)
+    assert not warnings_of(apply(world, site(ISSUING), ISSUING_CERTIFICATE))
+    assert "chain" not in world.problems()
+
+
 def test_a_root_that_has_a_new_key_is_not_kept(web):
     (warning,) = warnings_of(apply(web, site(SECOND), SECOND.certificate(Holder(ROOT.subject))))
     assert "trust only CN=Root" in warning
@@ -103,6 +109,12 @@ def test_java_minds_an_issuer_with_a_new_key(world):
     apply(world, site(ISSUING), ISSUING_CERTIFICATE, options=options)
     namesake = Holder(ISSUING.subject)
     assert "two stored CAs" in apply(world, site(namesake), namesake.certificate(ROOT), verb="plan")
+
+
+def test_a_stored_issuer_that_does_not_fit_leaves_java_without_any(world):
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, options="--product java --user app --key site")
+    renewed = site(ISSUING, x509.AuthorityKeyIdentifier(b"other", None, None))
+    assert "CN=Issuing" in apply(world, renewed, code=ExitCode.CONFLICT)
 
 
 @pytest.mark.parametrize("source", ["--cert new.pem", "--self-signed", "--ca-key issuing"])

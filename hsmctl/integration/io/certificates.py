@@ -55,15 +55,17 @@ def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, installed_pem
     return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
 
 
-def with_known_root(key: ServiceKey, root_pem: str) -> ServiceKey:
-    """Return the key with the earlier root if its chain has none, so that `check` asks for the missing issuer.
+def with_known_root(key: ServiceKey, installed: ServiceKey) -> ServiceKey:
+    """Return the key with the installed root if its chain has none, so that `check` asks for the missing issuer.
 
-    A root that has the name of that issuer and has not signed is known to be outdated.
+    A root that has the name of that issuer and has not signed is known to be outdated. A self-signed
+    certificate of the service is recorded as its own root, and is none for its successor.
     """
     missing = issuer_of(certificates_in(key.certificate)[-1])
-    if key.root or any(subject_of(root) == missing for root in certificates_in(root_pem)):
+    roots = [root for root in certificates_in(installed.root) if root not in certificates_in(installed.certificate)[:1]]
+    if key.root or any(subject_of(root) == missing for root in roots):
         return key
-    return replace(key, root=root_pem)
+    return replace(key, root=_to_pem(*roots))
 
 
 def complete_chain(ca_pem: str, installed_pem: str, now: datetime) -> str:

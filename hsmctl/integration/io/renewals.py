@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from cryptography import x509
@@ -36,7 +36,9 @@ class ServiceRenewal:
         """The issuer of a certificate that would be sent alone, where the installed one had an issuer or a root."""
         if not self.key.certificate:
             return ""
-        return self._continuity().missing_only_issuer(self._old, self._new_chain[0])
+        # An earlier issuer that stays on the token is in the new chain already, unless it is expired or does not fit.
+        continuity = replace(self._continuity(), after=self._new_chain)
+        return continuity.missing_only_issuer(self._old, self._new_chain[0])
 
     def breaks(self) -> list[Break]:
         """Return the breaks that concern this kind of service."""
