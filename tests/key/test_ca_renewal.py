@@ -89,6 +89,23 @@ def test_a_subject_as_openssl_prints_it_is_answered_with_the_right_one(root, ver
     assert "warning" not in root.do(f"key {verb} {re.search('give (--subject .*)', said)[1]}").err
 
 
+@pytest.mark.parametrize(
+    ("verb", "is_warned"),
+    [
+        ("csr signer", False),
+        ("selfsign signer", False),
+        ("selfsign signer --ca", True),
+        ("issue root request.pem --for client", False),
+        ("issue root request.pem --for ca", True),
+    ],
+)
+def test_a_placeholder_of_openssl_has_a_subject_to_keep_only_as_a_ca(root, verb, is_warned):
+    placeholder = SIGNER.certificate(None, x509.BasicConstraints(ca=True, path_length=None), without=[x509.KeyUsage])
+    import_key(root, SIGNER, "signer", placeholder)
+    write_request(SIGNER)
+    assert ("will not verify" in root.do(f"key {verb} --subject CN=signer,O=Example").err) is is_warned
+
+
 def test_the_stored_key_identifier_of_a_ca_beats_the_requested_one(root):
     import_certificates(root, "--label issuing", CHAIN[0])
     write_request(ISSUING, OTHER_IDENTIFIER)

@@ -108,6 +108,12 @@ def test_a_placeholder_need_not_be_continued_but_a_ca_must(old, new, stored, wor
     check(breaks(old, new, stored), words)
 
 
+@pytest.mark.parametrize(("holder", "words"), [(LEAF, "not valid for b.test"), (ROOT, "")])
+def test_a_self_signed_certificate_of_openssl_keeps_its_names_unless_it_is_a_ca(holder, words):
+    old = holder.certificate(None, IS_CA, hosts("a.test", "b.test"), without=[x509.KeyUsage])
+    check(breaks(old, holder.certificate(None, IS_CA, hosts("a.test"), without=[x509.KeyUsage])), words)
+
+
 BY_SERIAL = x509.AuthorityKeyIdentifier(None, [x509.DirectoryName(ROOT_CERTIFICATE.subject)], 7)
 
 

@@ -6,7 +6,7 @@ cannot be derived from the key again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from cryptography import x509
@@ -15,6 +15,7 @@ from hsmctl.base.certificate_signatures import subject_of
 from hsmctl.base.text_format import shell_word
 from hsmctl.key.io.certificates import certified_key, extension, is_authority
 from hsmctl.key.io.chains import readable_certificates
+from hsmctl.key.io.continuity import acts_as_ca
 from hsmctl.key.io.subjects import subject_difference
 
 
@@ -28,16 +29,21 @@ class CaIdentity:
     warnings: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, public: bytes, subject: x509.Name, stored: Iterable[bytes]) -> CaIdentity:
+    def of(cls, public: bytes, subject: x509.Name, stored: Sequence[bytes], *, ca: bool) -> CaIdentity:
         """Continue the CA certificate of a public key among `stored`; all are DER.
 
         Of several, one with this subject is taken, and then the one that expires last.
+
+        Args:
+            ca: Whether the new one is known to be a CA's. If not, a self-signed placeholder need not be continued.
         """
         own = readable_certificates(der for der in stored if certified_key(der) == public)
         earlier = max(
-            filter(is_authority, own), key=lambda ca: (subject_of(ca) == subject, ca.not_valid_after_utc), default=None
+            filter(is_authority, own),
+            key=lambda authority: (subject_of(authority) == subject, authority.not_valid_after_utc),
+            default=None,
         )
-        if earlier is None:
+        if earlier is None or not (ca or acts_as_ca(earlier, readable_certificates(stored))):
             return cls(subject=subject)
         identifier = extension(earlier, x509.SubjectKeyIdentifier)
         earlier_subject = subject_of(earlier)

@@ -94,10 +94,11 @@ class Continuity:
             yield self_signed_break(old)
         else:
             yield from self.chain_breaks(old, new)
+        if not acts_as_ca(old, self.before):
+            yield from name_breaks(old, [*(extension(new, x509.SubjectAlternativeName) or ()), *retired_names])
         if self._was_ca(old, new):
             yield from authority_breaks(old, new, self.before)
         else:
-            yield from name_breaks(old, [*(extension(new, x509.SubjectAlternativeName) or ()), *retired_names])
             yield from _leaf_breaks(old, new, purpose)
         if new.not_valid_after_utc.date() < old.not_valid_after_utc.date():
             dates = f"on {new.not_valid_after_utc:%Y-%m-%d} instead of {old.not_valid_after_utc:%Y-%m-%d}"
@@ -108,7 +109,7 @@ class Continuity:
         for added in filter(is_authority, self.after):
             if added in self.before or (old and added == new):
                 continue
-            earlier = [ca for ca in self.before if has_same_key(ca, added) and _acts_as_ca(ca, self.before)]
+            earlier = [ca for ca in self.before if has_same_key(ca, added) and acts_as_ca(ca, self.before)]
             differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
             yield from min(differences, key=len, default=())  # it is enough to continue one of them
         known = _ambiguous_authorities(old, self.before) if old else []
@@ -168,7 +169,7 @@ class Continuity:
         return CertificateChain(path, ()).fault(self.now) or next(violations, "")
 
     def _was_ca(self, old: x509.Certificate, new: x509.Certificate) -> bool:
-        return _acts_as_ca(old, self.before) or (may_issue(old) and is_authority(new))
+        return acts_as_ca(old, self.before) or (may_issue(old) and is_authority(new))
 
     def _is_placeholder(self, old: x509.Certificate, new: x509.Certificate) -> bool:
         """Return whether `old` only stood in until the key had a real certificate, as that of keytool does."""
@@ -276,13 +277,13 @@ def _ambiguous_authorities(first: x509.Certificate, pool: _Certificates) -> list
         if any(
             subject_of(other) == subject_of(member)
             and not has_same_key(other, member)
-            and (_acts_as_ca(member, pool) or _acts_as_ca(other, pool))
+            and (acts_as_ca(member, pool) or acts_as_ca(other, pool))
             for other in authorities
         )
     ]
 
 
-def _acts_as_ca(certificate: x509.Certificate, known: _Certificates) -> bool:
+def acts_as_ca(certificate: x509.Certificate, known: _Certificates) -> bool:
     """Return whether a certificate is that of a CA.
 
     OpenSSL lets every self-signed certificate issue others. So without the key usage of a CA, it takes another sign: a

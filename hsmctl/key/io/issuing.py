@@ -101,7 +101,7 @@ class CheckedRequest:
         expiry = self._order.expiry(now, issuer.not_valid_after_utc)
         public = self._request.public_key()
         public_der = public.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-        identity = CaIdentity.of(public_der, self._subject, [*stored, *chain])
+        identity = CaIdentity.of(public_der, self._subject, [*stored, *chain], ca=self._order.is_for_ca)
         identifier = identity.identifier or self._requested_identifier()
         builder = new_certificate(identity.subject, public, now, expiry, identifier).issuer_name(issuer.subject)
         # Verifiers compare this identifier with the one in the CA's certificate, however that was computed.

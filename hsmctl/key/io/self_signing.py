@@ -34,7 +34,7 @@ def signing_request(
 ) -> SelfSigned:
     """Create a certificate signing request. That of a CA asks for its key identifier."""
     key = key_on_token(public, sign)
-    identity = CaIdentity.of(public, parse_subject(subject.name), stored)
+    identity = CaIdentity.of(public, parse_subject(subject.name), stored, ca=False)
     builder = x509.CertificateSigningRequestBuilder().subject_name(identity.subject)
     if names := alternative_names(subject.hosts, subject.uris, subject.emails):
         builder = builder.add_extension(names, critical=False)
@@ -63,7 +63,7 @@ def self_signed_certificate(
     name = parse_subject(subject.name)
     if not name:
         raise UsageError("the subject is empty", "it is also the issuer, which needs a name", "--subject CN=NAME")
-    identity = CaIdentity.of(public, name, stored)
+    identity = CaIdentity.of(public, name, stored, ca=ca)
     builder = (
         new_certificate(identity.subject, key.public_key(), now, now + timedelta(days=days), identity.identifier)
         .issuer_name(identity.subject)
