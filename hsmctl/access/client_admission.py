@@ -47,11 +47,11 @@ from hsmctl.cluster.rules.admission import (
 from hsmctl.cluster.rules.host_tests import retired_host
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientAspect
-from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
+from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.collect import NetCollector
 from hsmctl.net.endpoints import Endpoints, without_absent_hsms
 from hsmctl.net.explain import explain, load
-from hsmctl.net.probe import NetProbes
+from hsmctl.net.host_probes import HostProbes
 from hsmctl.net.rules.endpoint import parse_client_source
 from hsmctl.net.rules.finding import FindingCode, NetFinding
 
@@ -330,9 +330,7 @@ class ClientAdmissions(Service):
             if finding.what == ClientAspect.CONNECTION:
                 return finding.level is FindingLevel.OK, finding.says, finding.fix
         deadline = end_of_limit(self.clock)
-        probes = self.use(NetProbes).probe(
-            [host], probe_targets(cluster), deadline=deadline, cluster_id=cluster.cluster_id
-        )
+        probes = self.use(HostProbes).probe(cluster, [host], deadline=deadline)
         answers = [isinstance(probe, Ok) and probe.value.answer is ProbeAnswer.OPEN_TLS_SERVER for _, probe in probes]
         says = f"{sum(answers)} of {len(answers)} HSMs answer with TLS; more cannot be tested without cloudhsm-cli"
         return (
