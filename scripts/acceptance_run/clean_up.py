@@ -127,10 +127,11 @@ class CleanUp:
         if not record.host_files:
             return
         try:
-            if self._trial.host.serves_others((record.folder / CA).read_text()):
+            own_ca = (record.folder / CA).read_text()
+            if self._trial.host.serves_others(own_ca):
                 say(f"{record.site.host} now serves another cluster, so its configuration stays as it is.")
             else:
-                self._trial.host.restore_configuration()
+                self._trial.host.restore_configuration(own_ca)
                 say(f"{record.site.host} has its old configuration again.")
         except (StepFailed, OSError) as error:
             say(f"{record.site.host} was not put back: {error}")
@@ -169,6 +170,8 @@ class CleanUp:
             yield f"warning: new since the run began, and not known to be its own: {', '.join(left.unknown_clusters)}"
         if self._record.is_open:
             yield "next: remove the cause, and run: scripts/acceptance --clean-up"
+            if left and left.is_clean:
+                yield f"  If {self._record.site.host} no longer exists, delete {self._record.record_file} instead."
 
     def _say_once(self, text: str) -> None:
         if text not in self._said:

@@ -53,11 +53,11 @@ class SpareHost:
         script = "\n".join(f"{test} || echo {shlex.quote(name)}" for name, test in tests.items())
         return self._require(script).out.splitlines()
 
-    def served_clusters(self) -> list[dict[str, Any]]:
+    def served_clusters(self, *, strict: bool = True) -> list[dict[str, Any]]:
         """Return the entries of the host's configuration that name a cluster or an HSM."""
         return [
             entry
-            for entry in self._entries()
+            for entry in self._entries(strict=strict)
             if entry.get("cluster_id")
             or any(server.get("hostname") != _UNCONFIGURED for server in entry.get("servers", ()))
         ]
@@ -92,17 +92,18 @@ class SpareHost:
 
     def serves_others(self, own_ca: str) -> bool:
         """Return whether somebody has given the host to a cluster with another CA since the run began."""
-        for path in _ca_paths(self.served_clusters()):
-            certificate = self._require(f"{self._sudo} cat -- {shlex.quote(path)} 2>/dev/null || true").out
-            if certificate and "".join(own_ca.split()) not in "".join(certificate.split()):
-                return True
-        return False
+        certificates = (self._read(path) for path in _ca_paths(self.served_clusters(strict=False)))
+        return any(certificate and not _has_ca(certificate, own_ca) for certificate in certificates)
 
-    def restore_configuration(self) -> None:
-        """Put the saved files back, remove what the run has added, and read the result."""
+    def restore_configuration(self, own_ca: str) -> None:
+        """Put the saved files back, remove what the run has added, and read the result.
+
+        Of the new files, only those with the run's CA are its own. Others come from a package or a colleague.
+        """
         record = self._record
         paths = {*record.host_files, *_ca_paths(self._entries(strict=False))}
-        added = [path for path in self._files(paths) if path not in record.host_files]
+        new_paths = self._files(paths).keys() - record.host_files.keys()
+        added = sorted(path for path in new_paths if _has_ca(self._read(path), own_ca))
         archive = (record.folder / _ARCHIVE).read_bytes()
         lines = [f"base64 -d <<'END' | {self._sudo} tar -xpPf -\n{base64.encodebytes(archive).decode()}END"]
         lines += [f"{self._sudo} rm -f -- {shlex.quote(path)}" for path in added]
@@ -110,8 +111,13 @@ class SpareHost:
         if not record.host_had_packages:
             lines.append(f"rm -rf -- {_PACKAGES}")
         self._require("\n".join(("set -e", *lines)))
-        if self._files(paths) != record.host_files:
+        files = self._files(paths)
+        if {path: files[path] for path in files.keys() & {*record.host_files, *added}} != record.host_files:
             raise StepFailed("the host's files differ from those before the run")
+
+    def _read(self, path: str) -> str:
+        """Return a file's text; empty if there is no such file."""
+        return self._require(f"{self._sudo} cat -- {shlex.quote(path)} 2>/dev/null || true").out
 
     def _entries(self, *, strict: bool = True) -> Iterator[dict[str, Any]]:
         """Yield the entry of each cluster in each configuration file; without `strict`, skip a damaged file."""
@@ -145,6 +151,10 @@ done"""
         stdin = b"echo " + _BEGIN + f"{{\n{script}\n}} </dev/null\n".encode()
         ended = self._programs.run((*self._ssh, "--", self._site.host, "sh"), stdin=stdin, is_binary=is_binary)
         return Ended(ended.code, ended.data.partition(_BEGIN)[2], ended.errors)
+
+
+def _has_ca(text: str, ca: str) -> bool:
+    return "".join(ca.split()) in "".join(text.split())
 
 
 def _ca_paths(entries: Iterable[dict[str, Any]]) -> set[str]:

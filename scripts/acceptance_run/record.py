@@ -51,9 +51,13 @@ class Record:
     def cluster_name(self) -> str:
         return f"acceptance-{self.run_id}"
 
+    @property
+    def record_file(self) -> Path:
+        return self.folder / _FILE
+
     def save(self) -> None:
         document = {name: value for name, value in asdict(self).items() if name != "folder"}
-        write_private(self.folder / _FILE, json.dumps(document, indent=2).encode())
+        write_private(self.record_file, json.dumps(document, indent=2).encode())
 
     def save_if_possible(self) -> None:
         """A full disk must not keep HSMs from being deleted."""

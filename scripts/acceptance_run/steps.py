@@ -91,6 +91,9 @@ def _run_step(trial: Trial, step: Step, result: StepResult) -> None:
         result.says = f"a plain AWS call failed with {error_code(error)}"
         result.error = redact(trial.record, str(error))
         trial.programs.log(f"{error}\n")
+    except FileNotFoundError as error:  # such as the password of a user that was not created
+        result.says = "a file that an earlier command should have written is missing"
+        trial.programs.log(f"{error}\n")
     except _UNEXPECTED_ANSWER as error:
         result.says = f"an answer has an unexpected shape ({type(error).__name__})"
         result.error = redact(trial.record, str(error))

@@ -1,6 +1,8 @@
 """The decisions of scripts/acceptance: its verdicts, its limits, what is its own, and where a test may start it."""
 
+import json
 import re
+import subprocess
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -10,11 +12,14 @@ from acceptance_run import arguments
 from acceptance_run.account import Account, is_emulated
 from acceptance_run.errors import OverLimit, Refused
 from acceptance_run.findings import LIMITS, UNTESTABLE, Findings, Verdict, assumption_names
+from acceptance_run.host import SpareHost
 from acceptance_run.limits import Quota
 from acceptance_run.preflight import check_host
+from acceptance_run.programs import Ended, Programs
 from acceptance_run.record import TAG, Record, open_records
-from acceptance_run.report import redact
-from acceptance_run.steps import STEPS
+from acceptance_run.report import Outcome, StepResult, redact
+from acceptance_run.steps import STEPS, Step, _run_step
+from acceptance_run.trial import Trial
 from acceptance_run.watch import Watch
 from hsmctl.base.manual_pages import manual_text
 
@@ -133,6 +138,57 @@ def test_a_message_loses_its_names_and_keeps_its_error_code(record):
     text = redact(record, "key cannot connect to hsm-a2b3c4d5e6f at 10.0.1.5 in 111122223333: CKR_DEVICE_ERROR")
     assert text.startswith("… cannot connect to … at … in …:")
     assert text.endswith("CKR_DEVICE_ERROR")
+
+
+def test_a_user_that_was_never_created_fails_only_its_step(record):
+    trial = Trial(record, KnownBackups(), Programs(record.folder, lock=0))
+    result = StepResult(Outcome.FAILED)
+    _run_step(trial, Step("new-key", lambda trial: trial.cli("key list")), result)
+    assert "is missing" in result.says
+
+
+class LocalShell:
+    """Runs a host's scripts here instead of through ssh."""
+
+    def __init__(self, home):
+        self._environment = {"HOME": str(home), "PATH": "/usr/bin:/bin"}
+
+    def run(self, command, *, stdin, is_binary):
+        ended = subprocess.run(["sh"], input=stdin, env=self._environment, capture_output=True, check=False)
+        return Ended(ended.returncode, ended.stdout, ended.stderr.decode())
+
+
+@pytest.fixture
+def etc(tmp_path):
+    folder = tmp_path / "sdk" / "etc"
+    folder.mkdir(parents=True)
+    entry = {"hsm_ca_file": str(folder / "customerCA.crt"), "servers": [{"hostname": "%%HSM_IP_ADDRESS%%"}]}
+    (folder / "cloudhsm-cli.cfg").write_text(json.dumps({"clusters": [{"cluster": entry}]}))
+    return folder
+
+
+@pytest.fixture
+def saved_host(record, etc, tmp_path):
+    record.site = replace(record.site, sdk=str(etc.parent))
+    host = SpareHost(record, LocalShell(tmp_path))
+    host.save_configuration()
+    return host
+
+
+def test_only_the_runs_own_new_files_are_removed_from_the_host(saved_host, etc):
+    (etc / "customerCA.crt").write_text("own CA")
+    (etc / "colleague.crt").write_text("another CA")
+    (etc / "cloudhsm-jce.cfg").write_text('{"clusters": []}')
+    saved_host.restore_configuration("own CA")
+    assert sorted(path.name for path in etc.iterdir()) == ["cloudhsm-cli.cfg", "cloudhsm-jce.cfg", "colleague.crt"]
+
+
+def test_a_half_written_configuration_is_put_back(saved_host, etc):
+    before = (etc / "cloudhsm-cli.cfg").read_text()
+    (etc / "cloudhsm-cli.cfg").write_text("{")
+    assert not saved_host.serves_others("own CA")
+    saved_host.restore_configuration("own CA")
+    assert (etc / "cloudhsm-cli.cfg").read_text() == before
 
 
 def test_a_test_cannot_name_an_endpoint_elsewhere():
