@@ -6,7 +6,7 @@ host's configuration says which kind it uses. Without one, its `source` decides,
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -40,19 +40,16 @@ class HostProbes(Service):
         method: ProbeMethod = ProbeMethod.CHANNEL,
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe every HSM from every client, store the results, and yield each as it arrives."""
-        clients_by_families: Mapping[frozenset[int], Sequence[str]] = {frozenset({4, 6}): clients}
+        families = dict.fromkeys(clients, frozenset({4, 6}))
         if any(hsm.address and hsm.address6 for hsm in cluster.hsms):
-            clients_by_families = self._group_clients(cluster, clients, deadline)
-        for families, group in clients_by_families.items():
-            targets = probe_targets(cluster, ports, families)
-            yield from self.use(NetProbes).probe(
-                group, targets, deadline=deadline, method=method, cluster_id=cluster.cluster_id
-            )
+            families = self._used_families(cluster, clients, deadline)
+        targets = {client: probe_targets(cluster, ports, families[client]) for client in clients}
+        yield from self.use(NetProbes).probe_each(
+            targets, deadline=deadline, method=method, cluster_id=cluster.cluster_id
+        )
 
-    def _group_clients(
-        self, cluster: Cluster, clients: Sequence[str], deadline: float
-    ) -> dict[frozenset[int], list[str]]:
-        """Return the clients by the IP versions that they use. Those that gave no answer come last."""
+    def _used_families(self, cluster: Cluster, clients: Sequence[str], deadline: float) -> dict[str, frozenset[int]]:
+        """Return the IP versions that each client uses."""
         now = self.clock.monotonic()
         readings = fan_out(
             clients,
@@ -61,13 +58,10 @@ class HostProbes(Service):
             deadline=now + _SHARE_FOR_READING * (deadline - now),
         )
         configured = {client: outcome.value for client, outcome in readings if isinstance(outcome, Ok)}
-        groups: dict[frozenset[int], list[str]] = {}
-        for client in sorted(clients, key=lambda client: client not in configured):
-            families = configured.get(client) or self._source_families(client)
-            groups.setdefault(families, []).append(client)
-            if client in configured:
-                self._end_unused_paths(cluster, client, families)
-        return groups
+        families = {client: configured.get(client) or self._source_families(client) for client in clients}
+        for client in configured:
+            self._end_unused_paths(cluster, client, families[client])
+        return families
 
     def _configured_families(self, cluster: Cluster, client: str) -> frozenset[int]:
         """Return the IP versions of the addresses that a host's SDK has for the cluster; none if it has no SDK."""

@@ -29,6 +29,8 @@ from hsmctl.state.rules.observation import RECENT
 if TYPE_CHECKING:
     from hsmctl.net.io.probe import TlsProber
 
+_TargetsByClient = Mapping[str, Sequence[ProbeTarget]]
+
 
 class NetProbes(Service):
     """Runs connection tests and stores their results. It changes nothing on hosts, HSMs or in AWS."""
@@ -53,12 +55,18 @@ class NetProbes(Service):
             cluster_id: The cluster against whose CA the HSMs' certificates are checked, and in whose history the
                 results are stored. If it is empty, nothing is stored.
         """
-        if not targets:
+        return self.probe_each(dict.fromkeys(clients, targets), deadline=deadline, method=method, cluster_id=cluster_id)
+
+    def probe_each(
+        self, targets: _TargetsByClient, *, deadline: float, method: ProbeMethod, cluster_id: str
+    ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
+        """Like `probe`, but each client has targets of its own."""
+        if not any(targets.values()):
             return
         with ExitStack() as stack:
             hosts = {
                 client: stack.enter_context(closing(_HostConnection(self.connection, client, deadline)))
-                for client in clients
+                for client in targets
             }
             probe_all = self._probe_by_channel if method is ProbeMethod.CHANNEL else self._probe_by_command
             results: list[tuple[ProbePair, Outcome[ProbeResult]]] = []
@@ -139,17 +147,17 @@ class NetProbes(Service):
         return TlsProber(self.clock, customer_ca)
 
     def _probe_by_channel(
-        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: _TargetsByClient, cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe each client and target in parallel, through connections that the client host forwards."""
 
         def probe_pair(pair: ProbePair) -> ProbeResult:
             return self._prober(cluster_id).probe(hosts[pair.client].host(), pair.target, deadline)
 
-        return fan_out(_staggered_pairs(tuple(hosts), targets), probe_pair, clock=self.clock, deadline=deadline)
+        return fan_out(_staggered_pairs(targets), probe_pair, clock=self.clock, deadline=deadline)
 
     def _probe_by_command(
-        self, hosts: Mapping[str, _HostConnection], targets: Sequence[ProbeTarget], cluster_id: str, deadline: float
+        self, hosts: Mapping[str, _HostConnection], targets: _TargetsByClient, cluster_id: str, deadline: float
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Probe with a shell command on each client host, and yield a result for each target.
 
@@ -157,10 +165,10 @@ class NetProbes(Service):
         """
 
         def probe_from_client(client: str) -> tuple[ProbeResult, ...]:
-            return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets, deadline)
+            return self._prober(cluster_id).probe_by_command(hosts[client].host(), targets[client], deadline)
 
         for client, outcome in fan_out(tuple(hosts), probe_from_client, clock=self.clock, deadline=deadline):
-            for index, target in enumerate(targets):
+            for index, target in enumerate(targets[client]):
                 if isinstance(outcome, Failed):
                     yield ProbePair(client, target), outcome
                 else:
@@ -203,10 +211,11 @@ class _HostConnection:
             self._outcome.value.close()
 
 
-def _staggered_pairs(clients: Sequence[str], targets: Sequence[ProbeTarget]) -> tuple[ProbePair, ...]:
+def _staggered_pairs(targets: _TargetsByClient) -> tuple[ProbePair, ...]:
     """Return all pairs, in an order that keeps many clients from connecting to one HSM at the same time."""
     return tuple(
-        ProbePair(client, targets[(client_index + turn) % len(targets)])
-        for turn in range(len(targets))
-        for client_index, client in enumerate(clients)
+        ProbePair(client, own_targets[(client_index + turn) % len(own_targets)])
+        for turn in range(max(map(len, targets.values())))
+        for client_index, (client, own_targets) in enumerate(targets.items())
+        if turn < len(own_targets)
     )

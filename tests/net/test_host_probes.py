@@ -1,5 +1,6 @@
 """On a dual-stack cluster a host is probed only at the kind of address that it uses."""
 
+import threading
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -66,6 +67,20 @@ def test_the_configuration_decides_and_then_the_source(world, configured, source
 def test_each_host_has_its_own_kind(world):
     world.clients.hosts["app2"] = ("2001:db8::1",)
     assert probed_families(*connect(world), "app1", "app2") == 3 * [("app1", 4)] + 3 * [("app2", 6)]
+
+
+def test_a_silent_host_does_not_hold_up_a_host_of_the_other_kind(world):
+    ipv6_was_probed = threading.Event()
+
+    def probe(host, target, deadline):
+        if ":" in target.address:
+            ipv6_was_probed.set()
+        assert ipv6_was_probed.wait(30)
+        return OnlyIpv4().probe(host, target, deadline)
+
+    world.prober.probe = probe
+    world.clients.hosts["app2"] = ("2001:db8::1",)
+    assert len(probed_families(*connect(world), "app1", "app2")) == 6
 
 
 def test_an_hsm_with_one_address_is_probed_there(world):
