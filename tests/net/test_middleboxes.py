@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from support.net.connectivity import Document, ask, codes, deciding, finding, row
+from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import (
     admit_only,
     appliance_with_tunnel,
     appliance_with_two_arms,
     behind_nat,
     inspected,
+    tunnel_between_vpcs,
     with_appliance,
 )
 from support.net.network_rows import (
@@ -184,6 +185,23 @@ def test_an_appliance_may_have_a_tunnel_beside_the_vpn_of_another_site() -> None
     document = appliance_with_tunnel()
     row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = [{"GatewayId": "vgw-1"}]
     assert is_only_a_note(add_partner(document))
+
+
+def test_a_tunnel_between_appliances_in_two_vpcs_is_only_a_note() -> None:
+    assert is_only_a_note(tunnel_between_vpcs())
+
+
+def test_no_tunnel_is_assumed_beside_a_peering_that_lacks_its_routes() -> None:
+    document = tunnel_between_vpcs()
+    document["snapshot"]["VpcPeeringConnections"] = scenario("peering")["snapshot"]["VpcPeeringConnections"]
+    assert as_collected(document).verdict == "blocked"
+
+
+def test_no_tunnel_is_assumed_in_place_of_a_deleted_peering() -> None:
+    document = tunnel_between_vpcs()
+    for table_id, cidr in (("rtb-in", "10.0.0.0/16"), ("rtb-out", "10.1.0.0/16")):
+        row(document, "RouteTables", table_id)["Routes"].append(route(cidr, "pcx-1") | {"State": "blackhole"})
+    assert as_collected(document).verdict == "blocked"
 
 
 def test_an_appliance_may_send_through_another_interface() -> None:

@@ -12,7 +12,7 @@ Connections to other VPCs and to sites have their own modules: `peering`, `trans
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from hsmctl.host.rules.probe import PORTS
@@ -358,14 +358,10 @@ def _may_have_tunnel(path: PacketPath, vpc_id: str) -> bool:
 
     It is not if a gateway serves that address, or a table of the VPC sends it to one, or would while its link is up.
     """
-    if path.destination.vpc_id:
-        return False
-    tables = [table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id]
-    choices = filter(None, (choose_route(table, path.destination.address) for table in tables))
-    if any(choice.route.kind in (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY) for choice in choices):
+    if path.destination.vpc_id or _has_route_to(path, vpc_id, (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY)):
         return False
     answers = {links.serves for links in path.possible_gateways().values()}
-    if any(table.propagating for table in tables):
+    if any(table.propagating for table in path.snapshot.tables.values() if table.vpc_id == vpc_id):
         return answers == {Serves.NO}
     return Serves.YES not in answers
 
@@ -387,8 +383,35 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
         if route.kind is TargetKind.INTERFACE:
             path.add_findings(_unread_device_finding(path, "NetworkInterfaces", subnet, route))
         _enter_destination_subnet(path)
+    elif far_end := _far_end_of_tunnel(path, subnet.vpc_id):
+        path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, far_end), via=True)
+        _pass_unknown_device(path, route)
+        _leave_appliance(path, far_end)
     elif not path.unmodelled:
         _leave_appliance(path, interface)
+
+
+def _far_end_of_tunnel(path: PacketPath, vpc_id: str) -> Interface | None:
+    """Return the appliance through which a destination in another VPC answers, if only a tunnel can lead there.
+
+    It cannot be told from a broken path if AWS connects the two VPCs, or a route shows that it did.
+    """
+    snapshot = path.snapshot
+    subnet = path.destination.subnet
+    if subnet is None or subnet.vpc_id == vpc_id or missing_route_target(path, vpc_id):
+        return None
+    if _has_route_to(path, vpc_id, (TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY)):
+        return None
+    table = snapshot.table_of(subnet)
+    way_back = choose_route(table, path.flow.source.address) if table else None
+    return snapshot.interface_named(way_back.route.target) if way_back else None
+
+
+def _has_route_to(path: PacketPath, vpc_id: str, kinds: Collection[TargetKind]) -> bool:
+    """Return whether any table of the VPC sends the packet to a target of these kinds."""
+    tables = (table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id)
+    choices = filter(None, (choose_route(table, path.destination.address) for table in tables))
+    return any(choice.route.kind in kinds for choice in choices)
 
 
 def _appliance_id(snapshot: Snapshot, interface: Interface) -> str:

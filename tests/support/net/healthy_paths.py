@@ -84,6 +84,9 @@ HEALTHY_PATHS = {
         inspected.appliance_before_site, f"{_TRANSIT_SITE} {_APPLIANCE} sg-in< sg-in> rtb-in>site"
     ),
     "appliance-with-tunnel": HealthyPath(inspected.appliance_with_tunnel, f"{_SITE} {_APPLIANCE} sg-in>"),
+    "tunnel-between-vpcs": HealthyPath(
+        inspected.tunnel_between_vpcs, f"{_FAR} rtb-h>c {_APPLIANCE} sg-in< sn-out eni-out sg-out>"
+    ),
 }
 _DAMAGE = {
     "pcx": ("VpcPeeringConnections", {"deleted": {"Status": {"Code": "deleted"}}}),

@@ -174,3 +174,16 @@ def appliance_with_tunnel() -> Document:
     row(document, "RouteTables", "rtb-h")["Routes"].append(route(SITE, "eni-in"))
     admit_only(document, SITE)
     return document
+
+
+def tunnel_between_vpcs() -> Document:
+    """`peering` without the peering; eni-in in the client's VPC has a tunnel to eni-out in that of the HSMs."""
+    document = scenario("peering")
+    document["snapshot"]["VpcPeeringConnections"] = []
+    add_arm(document, "in", "vpc-c", "10.1.20.0/28", route(ANYWHERE, "igw-1"))
+    add_arm(document, "out", "vpc-h", "10.0.20.0/28", route(ANYWHERE, "igw-2"))
+    row(document, "NetworkInterfaces", "eni-out")["Attachment"] = {"InstanceId": "i-far"}
+    row(document, "RouteTables", "rtb-c")["Routes"][-1] = route("10.0.0.0/16", "eni-in")
+    row(document, "RouteTables", "rtb-h")["Routes"][-1] = route("10.1.0.0/16", "eni-out")
+    admit_only(document, "10.1.0.0/16")
+    return document
