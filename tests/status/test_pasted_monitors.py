@@ -1,8 +1,11 @@
 """The monitors of the manual, with its settings, report each fault of the lab, or say what they leave out."""
 
 import re
-import tomllib
-from dataclasses import replace
+import sys
+import threading
+from contextlib import closing
+from functools import cache
+from http.client import HTTPConnection
 
 import pytest
 from support.command_run import hsmctl
@@ -11,25 +14,30 @@ from support.world_faults import FAULTS, GOOD, USER, healthy
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import manual_text
-from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.base.settings import Flags
+from hsmctl.base.settings.loader import load
 
 pytestmark = pytest.mark.extended
 
 CRON = re.search(r"hsmctl -c prod (sync check [^\n]*?) 2>&1", manual_text("monitoring"))[1]
-EXPORTER = tomllib.loads(re.search(r"cat >config.toml <<'END'\n(.*?)\nEND", manual_text("prometheus"), re.DOTALL)[1])
+PAGE = manual_text("prometheus")
+CONFIGURATION = re.search(r"cat >config.toml <<'END'\n(.*?)\nEND", PAGE, re.DOTALL)[1]
+SERVE = re.search(r"Run `hsmctl (.*? metrics serve)` as an exporter", PAGE)[1].split()
+CHECK_KEYS = re.search(r"Add `(.*?)` to check the keys too", PAGE)[1].split()
+QUICK_FAULTS = ("cloud-slow", "key-different", "cloud-failing")
+"""Each start of the exporter waits for its server to stop, so the other faults are scraped only in the slow tests."""
 
 
 def pasted_context(world, folder):
-    """The exporter's settings, in which the world's host and password stand for the example's."""
-    (client,) = EXPORTER["context"]["prod"]["clients"]
-    source = world.source if "source" in client else ""
+    """Write and load the exporter's files, in which the world's region, user and instance replace the example's."""
+    text = CONFIGURATION.replace("eu-central-1", REGION).replace("ops_cu", USER)
+    (folder / "config.toml").write_text(re.sub(r"\bi-\w+", world.source, text))
+    (folder / "ssh_config").touch()
     password = folder / "password"
     password.touch(mode=0o600)
     password.write_text(world.consoles.cluster.users[GOOD][USER].password)
-    clients = (ClientEntry(name=client["name"], host=client["host"], source=source),)
     world.plane.region = REGION
-    return replace(world.context, region=REGION, clients=clients, password=Source(SourceKind.FILE, (str(password),)))
+    return load(Flags(), {"HSMCTL_STATE_HOME": str(folder), "HSMCTL_CONFIG": str(folder / "config.toml")}).context
 
 
 def with_fault(fault):
@@ -47,22 +55,56 @@ def is_reported_by(fault, line, folder=None):
 
 def exported(world, context, folder):
     file = folder / "hsmctl.prom"
-    hsmctl(world, "metrics", "write", str(file), "--sync-every", "5m", context=context)
+    hsmctl(world, "metrics", "write", str(file), *CHECK_KEYS, context=context)
     return file.read_text()
 
 
-@pytest.mark.parametrize("fault", FAULTS)
+def scraped(world, context, folder):
+    """Let the exporter finish its first sync check, then start it again and scrape it between two rounds."""
+    line = (*SERVE, *CHECK_KEYS, "--listen", "127.0.0.1:0")
+    hsmctl(world, *line, "--count", "1", context=context, folder=folder)
+    scrapes = []
+    sleep = world.clock.sleep
+
+    def scrape_and_sleep(seconds):
+        if threading.current_thread() is threading.main_thread():
+            port = re.search(r"metrics at http://127.0.0.1:(\d+)/", sys.stderr.getvalue())[1]
+            with closing(HTTPConnection("127.0.0.1", int(port), timeout=60)) as connection:
+                connection.request("GET", "/metrics")
+                scrapes.append(connection.getresponse().read().decode())
+        sleep(seconds)
+
+    world.clock.sleep = scrape_and_sleep
+    hsmctl(world, *line, "--count", "2", context=context, folder=folder)
+    return scrapes[-1]
+
+
+@cache
+def is_due(fault):
+    return is_reported_by(fault, "status") or is_reported_by(fault, "sync check")
+
+
+def shows_a_problem(metrics):
+    return re.search(r"(?m)^(hsmctl_cluster_level\S* [123]|hsmctl_region_collected\S* 0)", metrics) is not None
+
+
+@pytest.mark.parametrize(
+    "fault", [pytest.param(fault, marks=() if fault in QUICK_FAULTS else pytest.mark.slow) for fault in FAULTS]
+)
 def test_the_exporter_reports_whatever_status_or_a_sync_check_finds(fault, tmp_path):
-    is_due = is_reported_by(fault, "status") or is_reported_by(fault, "sync check")
     world = with_fault(fault)
-    metrics = exported(world, pasted_context(world, tmp_path), tmp_path)
-    assert (re.search(r"(?m)^hsmctl_cluster_level\S* 0", metrics) is None) == is_due
+    assert shows_a_problem(scraped(world, pasted_context(world, tmp_path), tmp_path)) == is_due(fault)
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_written_file_reports_whatever_status_or_a_sync_check_finds(fault, tmp_path):
+    world = with_fault(fault)
+    assert shows_a_problem(exported(world, pasted_context(world, tmp_path), tmp_path)) == is_due(fault)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_cron_and_status_report_whatever_status_or_a_sync_check_finds(fault, tmp_path):
-    is_due = is_reported_by(fault, "status") or is_reported_by(fault, "sync check")
-    assert (is_reported_by(fault, CRON, tmp_path) or is_reported_by(fault, "status", tmp_path)) == is_due
+    assert (is_reported_by(fault, CRON, tmp_path) or is_reported_by(fault, "status", tmp_path)) == is_due(fault)
 
 
 @pytest.fixture
