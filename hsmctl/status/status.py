@@ -160,7 +160,12 @@ class StatusChecks(Service):
             earlier_facts = facts_by_id[status.cluster.cluster_id]
             new_statuses.append(
                 cluster_status(
-                    replace(status.facts or earlier_facts, reach=earlier_facts.reach, backups=earlier_facts.backups)
+                    replace(
+                        status.facts or earlier_facts,
+                        reach=earlier_facts.reach,
+                        sourceless_clients=earlier_facts.sourceless_clients,
+                        backups=earlier_facts.backups,
+                    )
                 )
             )
         return worst_first(new_statuses)
@@ -212,7 +217,7 @@ class StatusChecks(Service):
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
-                sourceless_clients=self._sourceless_clients(cluster),
+                sourceless_clients=self._sourceless_clients(cluster) if options.reach else (),
                 checked_users=self.connection.context_of(cluster).checked_users,
                 has_stored_password=is_stored(self.connection.context_of(cluster).password),
                 retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),

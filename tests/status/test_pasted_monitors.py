@@ -121,6 +121,10 @@ def test_status_names_a_client_without_a_source_and_passes(sourceless, options):
     assert ran.code == ExitCode.OK
 
 
+def test_status_names_no_client_if_no_path_is_asked_for(sourceless):
+    assert "network path" not in hsmctl(sourceless, "status", "--no-reach", context=sourceless.context).out
+
+
 def test_status_does_not_name_a_client_with_a_source():
     world = healthy()
     assert "network path" not in hsmctl(world, "status", context=world.context).out
