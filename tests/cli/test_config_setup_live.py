@@ -168,7 +168,7 @@ def test_an_option_that_does_not_work_fails_the_run(path):
 def test_the_cluster_is_found_past_a_denied_region(path, monkeypatch):
     fault_id = data("lab fault inject region-denied --region us-west-2", "fault_id")
     monkeypatch.setenv("AWS_REGION", "us-west-2")
-    assert "us-west-2 (cloudhsm:DescribeClusters denied)" in hsmctl("config setup").err
+    assert "us-west-2 (cloudhsm:DescribeClusters denied by a service control policy)" in hsmctl("config setup").err
     assert read(path)["prod"].region == "us-east-1"
     hsmctl(f"lab fault clear {fault_id}")
 
