@@ -331,8 +331,9 @@ def test_a_dead_hsm_does_not_explain_that_a_host_misses_two(team, finder):
     finder.clock.sleep(10 * MINUTE)
     run(finder, CLIENT_CHECK)
     replace_hsm(finder, dead)
-    run(finder, SYNC_CHECK)
     assert "connected to 1 of 3" in alarms(finder)
+    run(finder, SYNC_CHECK)  # it tries that host again
+    assert "connected to 2 of 3" in alarms(finder)
 
 
 def test_a_component_of_another_cluster_does_not_end_the_problems_of_the_others(team, finder):
