@@ -48,6 +48,7 @@ from hsmctl.net.rules.finding import (
 )
 from hsmctl.net.rules.hidden_owners import add_reason
 from hsmctl.net.rules.lasting_names import widen_to_client, widen_to_cluster, widen_to_subnet
+from hsmctl.net.rules.link_advice import may_be_on_premises
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm, platform_of
 from hsmctl.net.rules.members import (
     bystanders,
@@ -177,6 +178,8 @@ class _PairCheck:
     def _is_false_alarm(self, pairs: Sequence[PairResult], cidr: Cidr, parts: Sequence[Cidr]) -> bool:
         """Return whether the results for a range report a fault that concerns no host."""
         if self._query.expects_hosts or all(pair.visible_verdict is NetVerdict.REACHABLE for pair in pairs):
+            return False
+        if may_be_on_premises(pairs):  # AWS does not show the hosts of a site
             return False
         return is_known_vacant(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
 

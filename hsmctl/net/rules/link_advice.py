@@ -19,6 +19,12 @@ _ROUTED_ELSEWHERE = {
 }
 
 
+def may_be_on_premises(pairs: Sequence[PairResult]) -> bool:
+    """Return whether the client was sought in a VPC without a connection, while its addresses are routed elsewhere."""
+    codes = {finding.code for pair in pairs for finding in pair.findings}
+    return bool(codes & _UNCONNECTED and codes & _ROUTED_ELSEWHERE)
+
+
 def link_advice(client: Client, name: str, pairs: Sequence[PairResult], links: Sequence[Link], doubt: str) -> str:
     """Return a warning that ends with the command that sets the client's links; empty if they would change nothing.
 
@@ -42,7 +48,7 @@ def link_advice(client: Client, name: str, pairs: Sequence[PairResult], links: S
         sentence = f"{not_found.sentence} If it is deleted"
     elif FindingCode.LINK_SUMMARY_ROUTE in codes or (failing_ids and is_unplaced and not is_carried):
         sentence = "the routes do not show which VPNs or virtual interfaces lead there. To name them"
-    elif codes & _UNCONNECTED and codes & _ROUTED_ELSEWHERE:
+    elif may_be_on_premises(pairs):
         sentence = "a VPC without a connection has these addresses. If the client is on premises, name its links"
     elif doubtful_ids and is_carried:
         sentence = f"AWS does not show whether it depends on {list_names(sorted(doubtful_ids))}. If it does not"
