@@ -397,8 +397,8 @@ def test_an_operation_whose_plan_did_not_name_the_ending_only_prints_the_removal
 def test_an_az_that_refuses_is_no_dead_end():
     with with_fault(is_dead, "plain") as scene:
         scene.cloud.refusing_zones = {ZONES[0]}
-        assert "try again: hsmctl hsm replace" in scene.change(scene.repair_line).err
         ran = scene.change(scene.repair_line)
+        assert "trying again" in ran.err
         assert f"to buy it in {ZONES[1]} instead" in ran.err
         transcript = follow(scene, ran)
         assert scene.faulty not in scene.cluster.hsms, transcript
