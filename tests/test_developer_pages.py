@@ -57,6 +57,8 @@ def test_the_new_error_suggests_its_command():
 
 
 def test_every_python_file_that_is_named_exists():
-    paths = [str(path) for folder in ("hsmctl", "screens", "tests") for path in (ROOT / folder).rglob("*.py")]
+    paths = [
+        str(path) for folder in ("hsmctl", "screens", "scripts", "tests") for path in (ROOT / folder).rglob("*.py")
+    ]
     named = re.findall(r"`([a-z][\w/]*\.py)`", "".join(map(manual_text, DEVELOPER_PAGES)))
     assert [name for name in named if not any(path.endswith(f"/{name}") for path in paths)] == []
