@@ -8,12 +8,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import boto3
+import botocore.session
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from acceptance_run.errors import Refused
 from acceptance_run.record import TAG, Record
 from acceptance_run.site import Site
+from hsmctl.aws.cluster import DRILL_TAG
 from hsmctl.base.loopback import is_loopback
 
 Row = Mapping[str, Any]
@@ -43,8 +45,8 @@ def hsms_of(clusters: Iterable[Row]) -> list[Row]:
     return [hsm for cluster in clusters for hsm in cluster.get("Hsms", ()) if hsm.get("State") != "DELETED"]
 
 
-def tag_of(cluster: Row) -> str:
-    return next((str(tag["Value"]) for tag in cluster.get("TagList", ()) if tag["Key"] == TAG), "")
+def tag_of(cluster: Row, key: str = TAG) -> str:
+    return next((str(tag["Value"]) for tag in cluster.get("TagList", ()) if tag["Key"] == key), "")
 
 
 def is_emulated(endpoints: Sequence[str]) -> bool:
@@ -57,13 +59,22 @@ def is_emulated(endpoints: Sequence[str]) -> bool:
     return True in are_local
 
 
+def client_config(profile: botocore.session.Session, service: str) -> Config:
+    config = Config(retries={"mode": "standard", "total_max_attempts": 5}, connect_timeout=10, read_timeout=60)
+    if service == "cloudhsmv2" and profile.get_config_variable("use_fips_endpoint"):
+        return config.merge(Config(use_dualstack_endpoint=True))  # it has no other FIPS endpoint
+    return config
+
+
 class Account:
     """One region of the account. Creating it sends no request."""
 
     def __init__(self, site: Site) -> None:
-        session = boto3.Session(profile_name=site.profile, region_name=site.region or None)
-        config = Config(retries={"mode": "standard", "total_max_attempts": 5}, connect_timeout=10, read_timeout=60)
-        self._clients: dict[str, Any] = {name: session.client(name, config=config) for name in _SERVICES}
+        profile = botocore.session.Session(profile=site.profile)
+        session = boto3.Session(botocore_session=profile, region_name=site.region or None)
+        self._clients: dict[str, Any] = {
+            name: session.client(name, config=client_config(profile, name)) for name in _SERVICES
+        }
         self.is_lab = is_emulated([client.meta.endpoint_url for client in self._clients.values()])
         self.region = str(session.region_name)
         self.cloudhsm = self._clients["cloudhsmv2"]
@@ -86,12 +97,14 @@ class Account:
     def own_clusters(self, record: Record, clusters: Sequence[Row]) -> list[Row]:
         """Return those of the clusters that the run has made and that still exist, and add new ones to the record.
 
-        They are in its record, have its tag, or were restored from one of its backups, as by `backup drill`.
+        They are in its record, have its tag, or are restore tests of its backups. Any other cluster from such a backup
+        is somebody else's.
         """
         unknown = [cluster for cluster in clusters if cluster["ClusterId"] not in record.clusters]
         found = [cluster for cluster in unknown if tag_of(cluster) == record.run_id]
         record.clusters += [cluster["ClusterId"] for cluster in found]
-        restored = [cluster for cluster in unknown if cluster.get("SourceBackupId") and cluster not in found]
+        drills = [cluster for cluster in unknown if tag_of(cluster, DRILL_TAG) and cluster not in found]
+        restored = [cluster for cluster in drills if cluster.get("SourceBackupId")]
         if restored:
             backup_ids = {backup["BackupId"] for backup in self.backups(record.clusters)}
             record.clusters += [

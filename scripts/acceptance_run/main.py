@@ -51,7 +51,9 @@ def main(words: Sequence[str]) -> int:
             records = open_records(base)
             if not records and site is None:
                 say("✓ This machine knows no run that has left anything.")
-            if not all([_clean_up_earlier(record, lock) for record in records]):  # noqa: C419 - each is offered
+            profile = options.profile if options.clean_up else None
+            are_clean = [_clean_up_earlier(record, lock, profile) for record in records]
+            if not all(are_clean):
                 return Exit.LEFT
             return _run(base, site, lock, ask_for_word) if site else Exit.PASSED
     except (Refused, OSError, *AWS_ERRORS) as error:
@@ -69,15 +71,18 @@ def _run_on_lab(base: Path, price: float, *, is_slow: bool) -> Exit:
         return _run(base / "lab", site, lock, lambda *_: True)
 
 
-def _clean_up_earlier(record: Record, lock: int) -> bool:
-    """Offer to clean up after a run that was killed, and return whether nothing of it is left."""
-    site = record.site
+def _clean_up_earlier(record: Record, lock: int, profile: str | None) -> bool:
+    """Offer to clean up after a run that was killed, and return whether nothing of it is left.
+
+    `profile` stands in for the run's own, which may no longer work.
+    """
+    site = replace(record.site, profile=profile or record.site.profile)
     say(f"The run {record.cluster_name} in account {record.account_id}, {site.region}, was not cleaned up.")
     say(f"Each HSM that it has left costs {site.price:.2f} USD per hour. Its record is in {record.folder}")
     try:
-        account = _account_of(record)
+        account = _account_of(site, record.account_id)
     except (Refused, *AWS_ERRORS) as error:
-        say(f"× {error}\nnext: remove the cause, and run: scripts/acceptance --clean-up")
+        say(f"× {error}\nnext: remove the cause, and run: scripts/acceptance --clean-up [--profile NAME]")
         return False
     if not ask_for_word("delete", f"delete its clusters, HSMs and backups, and put {site.host} back"):
         say("× Nothing was deleted, and no new run starts before that.")
@@ -88,11 +93,11 @@ def _clean_up_earlier(record: Record, lock: int) -> bool:
     return not record.is_open
 
 
-def _account_of(record: Record) -> Account:
+def _account_of(site: Site, account_id: str) -> Account:
     """In another account the clean-up would find nothing, and close the record."""
-    account = Account(record.site)
-    if account.account_id() != record.account_id:
-        raise Refused(f"the profile {record.site.profile} now leads to another account")
+    account = Account(site)
+    if account.account_id() != account_id:
+        raise Refused(f"the profile {site.profile} leads to another account")
     return account
 
 

@@ -6,10 +6,11 @@ import subprocess
 from dataclasses import replace
 from types import SimpleNamespace
 
+import botocore.session
 import pytest
 
 from acceptance_run import arguments
-from acceptance_run.account import Account, is_emulated
+from acceptance_run.account import Account, client_config, is_emulated
 from acceptance_run.errors import OverLimit, Refused
 from acceptance_run.findings import LIMITS, UNTESTABLE, Findings, Verdict, assumption_names
 from acceptance_run.host import SpareHost
@@ -118,7 +119,9 @@ def test_its_own_clusters_are_found_by_record_tag_and_backup(record):
     clusters = [
         cluster("recorded"),
         cluster("tagged", TagList=[{"Key": TAG, "Value": record.run_id}]),
-        cluster("restored", SourceBackupId="own-backup"),
+        cluster("restored", SourceBackupId="own-backup", TagList=[{"Key": "hsmctl:drill", "Value": "x"}]),
+        cluster("restored-by-a-colleague", SourceBackupId="own-backup"),
+        cluster("only-tagged", TagList=[{"Key": "hsmctl:drill", "Value": "x"}]),
         cluster("another-run", TagList=[{"Key": TAG, "Value": "another"}]),
         cluster("another-drill", SourceBackupId="other-backup", TagList=[{"Key": "hsmctl:drill", "Value": "x"}]),
         cluster("production", TagList=[{"Key": "Name", "Value": record.cluster_name}]),
@@ -214,3 +217,13 @@ def test_a_test_cannot_name_a_host_elsewhere(record):
 def test_half_an_account_is_not_taken_for_the_lab(words):
     with pytest.raises(SystemExit, match="2"):
         arguments.parse(words)
+
+
+@pytest.mark.parametrize(
+    ("service", "uses_fips", "is_dual_stack"),
+    [("cloudhsmv2", True, True), ("cloudhsmv2", False, None), ("ec2", True, None)],
+)
+def test_the_fips_endpoint_of_cloudhsm_is_dual_stack(service, uses_fips, is_dual_stack):
+    profile = botocore.session.Session()
+    profile.set_config_variable("use_fips_endpoint", uses_fips)
+    assert client_config(profile, service).use_dualstack_endpoint is is_dual_stack

@@ -85,6 +85,7 @@ def test_after_a_kill_it_starts_nothing_until_all_is_deleted(account):
     assert "Left, at 1.60 USD per hour: hsm-" in denied.text
 
     account.proxy.answer = lambda _: None
+    assert "(unknown) could not be found" in account.run("delete", words=["--clean-up", "--profile=unknown"]).text
     assert account.run("delete", words=["--clean-up"]).code == 0
 
 
