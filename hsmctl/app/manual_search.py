@@ -35,9 +35,9 @@ _SYNONYMS = (
     ("mutual tls", "mtls"),
     ("alarm", "alert", "pager"),
     ("silence", "mute", "suppress", "snooze", "acknowledge", "dismiss", "stop an alarm"),
-    ("failed", "dead", "died", "down", "broken", "unhealthy", "degraded"),
+    ("failed", "dead", "died", "down", "broken", "unhealthy", "degraded", "outage"),
     ("missing", "lost", "gone", "disappeared", "vanished"),
-    ("delete", "remove", "destroy", "decommission", "retire"),
+    ("delete", "remove", "destroy", "decommission", "retire", "wipe"),
     ("cannot", "can't", "cant", "won't", "unable"),
     ("accident", "accidentally", "mistake"),
     ("leaked", "compromised", "stolen", "exposed"),
@@ -48,14 +48,17 @@ _SYNONYMS = (
     ("forgot", "forgotten"),
     ("another", "other", "second", "cross"),
     ("change", "rotate", "reset"),
-    ("cost", "price", "bill", "expensive"),
+    ("cost", "price", "bill", "expensive", "invoice", "spend", "charge"),
     ("debug", "verbose", "traceback"),
     ("timeout", "timed out", "time-out", "hang"),
     ("az", "zone"),
+    ("now and then", "sometimes", "intermittent", "intermittently", "randomly", "sporadic", "occasionally", "flaky"),
+    ("colleague", "employee", "engineer", "coworker", "teammate", "contractor", "staff"),
+    ("leaves", "left", "quit", "fired", "resigned", "offboard", "departed"),
 )
 _FILLER = re.compile(
     r"a|an|the|i|we|my|our|it|is|are|was|has|have|got|do|does|did|can|how|what|why|where|to|of|in|on|for|from|by|and"
-    r"|not|no|doesn't|isn't"
+    r"|not|no|doesn't|isn't|just|someone|somebody|that|this|but|with|been|were|us|me|at|or|please"
 )
 _ENDING = r"(?:ions?|ing|i?e[sd]|ures?|als?|[esy])"
 _ABBREVIATION = 2

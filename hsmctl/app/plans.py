@@ -178,6 +178,10 @@ def with_warnings(connection: Connection, plan: Plan) -> Plan:
         from hsmctl.access.mtls_guard import MtlsGuard
 
         plan = connection.use(MtlsGuard).add_restore_warnings(plan, backup_id)
+    if plan.noun == "cluster" and any(step.action == "delete-hsm" for step in plan.steps):
+        from hsmctl.sync.repairing.added_elsewhere import AddedElsewhere
+
+        plan = connection.use(AddedElsewhere).add_warning(plan)
     return add_service_warnings(plan, connection.journal.summary)
 
 

@@ -49,7 +49,12 @@ class ClusterState(OpenScale):
         """Whether the cluster has users and keys. An unknown state counts, so that no check is skipped."""
         if self.awaits_activation:
             return False
-        return self not in (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
+        return self is not ClusterState.CREATE_IN_PROGRESS and not self.is_deleted
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether the cluster's deletion has begun or ended; nothing can stop it."""
+        return self in (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
     @property
     def migrating(self) -> bool:
@@ -284,8 +289,12 @@ def is_id(text: str) -> bool:
 
 
 def find_cluster(text: str, clusters: Sequence[Cluster]) -> Cluster:
-    """Return the cluster with this id or name. Raises Conflict if none has it, or several have this name."""
+    """Return the cluster with this id or name. Raises Conflict if none has it, or several have this name.
+
+    A deleted cluster gives its name up to one that exists.
+    """
     matches = [cluster for cluster in clusters if text in (cluster.cluster_id, cluster.name)]
+    matches = existing_clusters(matches) or matches
     if len(matches) == 1:
         return matches[0]
     if matches:

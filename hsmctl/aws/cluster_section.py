@@ -13,7 +13,7 @@ from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
-from hsmctl.base.settings.hints import NAME, SECTION_NAME, ClusterSection, config_unset
+from hsmctl.base.settings.hints import NAME, SECTION_NAME, ClusterSection, config_set, config_unset
 from hsmctl.base.text_format import list_names
 
 
@@ -51,6 +51,21 @@ def section_if_needed(context: Context, cluster: Cluster, account: Account) -> C
     if not has_section and len(account.clusters()) == 1:
         return None
     return own_section(context, cluster, account.describe_clusters)
+
+
+def forgetting_command(context: Context, cluster: Cluster, clusters: Iterable[Cluster]) -> str:
+    """Return the command after which the settings no longer watch a deleted cluster; empty if they do not.
+
+    The setting `clusters` says what is watched. Without it, the sections do.
+    """
+    if context.clusters:
+        if cluster.cluster_id not in context.clusters:
+            return ""
+        other_ids = ",".join(other_id for other_id in context.clusters if other_id != cluster.cluster_id)
+        return config_set({"clusters": other_ids}) if other_ids else config_unset("clusters")
+    taken_names = {other.name for other in clusters if not other.state.is_deleted}
+    keys = [key for key in (cluster.cluster_id, cluster.name) if key in context.cluster and key not in taken_names]
+    return config_unset(*(f"cluster.{key}" for key in keys)) if keys else ""
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:

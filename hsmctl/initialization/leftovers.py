@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
+from hsmctl.aws.cluster_section import forgetting_command
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
 from hsmctl.base.command import AwsCommand, Blank, Command
@@ -72,6 +73,7 @@ class Leftovers(Service):
             "password": self._find_passwords,
             "rules": self._find_security_group_rules,
             "host": self._find_configured_hosts,
+            "alarm": self._find_watchers,
         }
         leftovers: dict[str, str] = {}
         for kind, find in finders.items():
@@ -93,6 +95,12 @@ class Leftovers(Service):
                 for restored in sources.dependents(backup):
                     description += f"; keep {backup.backup_id} for {restored.cluster_id}, which was restored from it"
             yield f"{description}; only to destroy the keys, for each: " + aws_delete_command("ID", cluster.region)
+
+    def _find_watchers(self, cluster: Cluster) -> Iterator[str]:
+        says = "status fails while a command or a context names the cluster, so take it out of your monitors"
+        if self.context.clusters and (command := forgetting_command(self.context, cluster, ())):
+            says += "; here: " + command  # the plan itself offers to remove a section
+        yield says
 
     def _find_passwords(self, cluster: Cluster) -> Iterator[str]:
         """Yield a line for each stored password of the cluster's users.

@@ -48,7 +48,6 @@ _WITHOUT_USERS = (
 """The states in which a cluster that was not restored from a backup has no users yet."""
 _ANY_LOGIN = {"user": USER, "password": PASSWORD_SOURCE}
 """Placeholder settings for a hint that asks for any crypto user and its password."""
-_DELETED = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -469,7 +468,7 @@ def _are_copies(first: Cluster, second: Cluster) -> bool:
 
 
 def _has_users(cluster: Cluster) -> bool:
-    if cluster.state in _DELETED:
+    if cluster.state.is_deleted:
         return False
     if cluster.source_backup_id:  # a restored cluster has them before its first HSM
         return True

@@ -17,12 +17,13 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, existing_clusters, find_cluster, is_id
-from hsmctl.aws.cluster_section import own_section
+from hsmctl.aws.cluster_section import forgetting_command, own_section
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import fan_out, run_within
+from hsmctl.base.fix import Fix
 from hsmctl.base.pem import read_certificates
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_host_names, has_client_host
@@ -44,6 +45,7 @@ from hsmctl.state.refused_password import is_of_place
 from hsmctl.state.rules.observation import Memory, Topic, Whose
 from hsmctl.state.rules.ownership import was_found_here
 from hsmctl.status.client_reach import read_client_reach
+from hsmctl.status.deleted_clusters import DeletedClusters
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
@@ -81,6 +83,10 @@ class StatusOptions:
     """Ids of clusters; empty for those of the context."""
     skips_missing: bool = False
     """Whether to go on without the context's clusters that are not in the region; `read_regions` reports those."""
+    reports_deleted: bool = False
+    """Whether a deleted cluster is a problem while `ids` or the settings name it."""
+    is_other_region: bool = False
+    """Whether this is not the context's own region, so that a section's name may mean a cluster elsewhere."""
     oldest_backup: timedelta = OLDEST_BACKUP
     host: bool = False
     """Whether to read users and policies through a client host too."""
@@ -214,6 +220,7 @@ class StatusChecks(Service):
                 size=size,
                 own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
+                end_of_watch=self._end_of_watch(cluster, clusters, options),
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -309,20 +316,37 @@ class StatusChecks(Service):
         return _Journal(interrupted, earlier_actions(summary.records, summary.operations), uninterrupted)
 
     def clusters(self, options: StatusOptions) -> list[Cluster]:
-        """Return the clusters that the options name; without any, those of the context that are not deleted."""
+        """Return the clusters that the options name; without any, those of the context."""
         names = options.ids
         if not all(map(is_id, names)):
-            clusters = self._read_clusters(())  # AWS cannot be asked for a name
+            clusters = self._watched(self._read_clusters(()), options)  # AWS cannot be asked for a name
             named_ids = {find_cluster(name, clusters).cluster_id for name in names}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
-        clusters = self._read_clusters(cluster_ids)
-        if not names:
-            clusters = existing_clusters(clusters)
+        clusters = self._watched(self._read_clusters(cluster_ids), options)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids and (names or not options.skips_missing):
             raise _not_found(missing_ids, [self.plane.region])
         return clusters
+
+    def _watched(self, listed: list[Cluster], options: StatusOptions) -> list[Cluster]:
+        """Return the existing clusters, and the deleted ones that are to be reported."""
+        if not options.reports_deleted:
+            return listed if options.ids else existing_clusters(listed)
+        deleted = self.use(DeletedClusters).named(self._watched_names(options), listed)
+        return list({cluster.cluster_id: cluster for cluster in (*existing_clusters(listed), *deleted)}.values())
+
+    def _watched_names(self, options: StatusOptions) -> Sequence[str]:
+        sections = [key for key in self.context.cluster if is_id(key) or not options.is_other_region]
+        return options.ids or self.context.clusters or sections
+
+    def _end_of_watch(self, cluster: Cluster, clusters: Sequence[Cluster], options: StatusOptions) -> Fix | None:
+        is_named = not {cluster.cluster_id, cluster.name}.isdisjoint(self._watched_names(options))
+        if not (options.reports_deleted and cluster.state.is_deleted and is_named):
+            return None
+        if options.ids:
+            return Fix(says="Leave it out of this command.")
+        return Fix(command=forgetting_command(self.context, cluster, clusters))
 
     def _read_clusters(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
         """Read these clusters, or all, while the account is being checked."""
@@ -343,6 +367,8 @@ class StatusChecks(Service):
         yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificate_expiries(cluster)))
         yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
         yield _FactQuery(cluster_id, "memory", lambda: self._current_memory(cluster, options))
+        if cluster.state.is_deleted and options.reports_deleted:
+            yield _FactQuery(cluster_id, "region_clusters", self.account.describe_clusters)
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))
         if not active_hsms or cluster.state is ClusterState.UNINITIALIZED:

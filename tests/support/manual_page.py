@@ -66,6 +66,9 @@ class ManualPage:
         """The lab's words by the example's; add the placeholders of a page."""
         self._policies: AttachedPolicies | None = None
 
+    def end_at_next_heading(self) -> None:
+        self.steps = list(_steps(self.text.split("\n##")[0]))
+
     def allow_only(self, *roles: str, options: str = "-c prod") -> None:
         """No later request may need more than these policies, which the page names, or the next that it prints."""
         for role in roles:

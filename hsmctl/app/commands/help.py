@@ -9,11 +9,12 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
+from hsmctl.access.commands.explain import VIEW as EXPLANATIONS
 from hsmctl.app.manual_search import ManualMatch, search_manual
 from hsmctl.base.command import Command
 from hsmctl.base.errors import UsageError
@@ -25,11 +26,12 @@ from hsmctl.cli.session import Session
 from hsmctl.cli.table import wrap_words
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
+from hsmctl.host.rules.error_explanation import Explanation, explain
 
 SCHEMAS = MANUAL.parent / "schemas"
 _CHAPTERS = {
     "Get started": ("connect", "installation", "lab", "first-cluster", "acceptance", "ui"),
-    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting"),
+    "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting", "incidents"),
     "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
     "Administration": ("changes", "hsm-deletion", "client-hosts", "users", "recovery"),
     "Security": ("permissions", "passwords", "hardening", "posture", "security"),
@@ -71,7 +73,7 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
     """Show a page of the manual, the help of a command, or the JSON schema of an answer.
 
     Without a topic it lists the pages. A page is formatted and paged on a terminal, and plain Markdown in a pipe.
-    Any other words are searched for in the manual. `help schema` lists the schemas.
+    Other words are searched for in the manual, and errors are explained. `help schema` lists the schemas.
     """
     match topic:
         case ():
@@ -88,10 +90,25 @@ def noun(session: Session, topic: tuple[str, ...]) -> int:
         is_for_people = session.out.format in (Format.TABLE, Format.WIDE)
         if is_for_people and (section := section_named(" ".join(topic))):
             return show_markdown(session, section)
+        words = " ".join(topic)
+        explanations = () if words.isdigit() else explain(words)  # that is rather an exit code or a port
         if matches := search_manual(topic):
-            return session.show_local(MATCHES, matches)
+            return session.show_local(_with_explanations(explanations), matches)
+        if explanations:
+            return session.show_local(EXPLANATIONS, explanations)
         raise
     return show_text(session, help_text)
+
+
+def _with_explanations(explanations: tuple[Explanation, ...]) -> View[tuple[ManualMatch, ...]]:
+    """Return the view of matches that first explains the errors among the words."""
+
+    def lines(matches: tuple[ManualMatch, ...], page: Page) -> Iterator[str]:
+        if explanations:
+            yield from (*EXPLANATIONS.lines(explanations, page), "")
+        yield from _match_lines(matches, page)
+
+    return replace(MATCHES, lines=lines)
 
 
 def topic_names() -> list[str]:

@@ -6,13 +6,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
 from hsmctl.base.command import Command
 from hsmctl.base.text_format import instant
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.rules.safety_checks import newest_ready
-
-_GONE = (ClusterState.DELETE_IN_PROGRESS, ClusterState.DELETED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +26,7 @@ class SourceBackups:
             cluster
             for cluster in self.clusters
             if (cluster.source_backup_id or "").rpartition("/")[2] == backup.backup_id
-            and cluster.state not in _GONE
+            and not cluster.state.is_deleted
             and newest_ready(self.backups, cluster.cluster_id) is None
         ]
 

@@ -1,7 +1,7 @@
 """Explains the errors in a text that an operator supplies, such as an excerpt from a log.
 
 `explain` recognizes PKCS#11 return values by name or number, messages of cloudhsm-cli and the SDK, errors of the Java
-provider, and KMS key store error codes. Only what the catalogues list is explained; nothing is guessed.
+provider, KMS key store error codes, and the words in which applications report a missing key. Nothing else is guessed.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hsmctl.aws.key_store import KEY_STORE_ERRORS
+from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import printable
 from hsmctl.host.rules.cli_messages import find_known_messages
 from hsmctl.host.rules.java_messages import JAVA_MESSAGES
 from hsmctl.token.rules.return_values import NAMES, VENDOR_DEFINED, meaning
@@ -37,6 +39,13 @@ _WINDOWS = (
     range(0xC000_0000, 0xC100_0000),
 )
 """HRESULT and NTSTATUS values, which lie in the range that PKCS#11 leaves to vendors."""
+_MISSING_KEY = re.compile(
+    r"\b(?:key|key ?pair|object handle|alias)(?: (?!file)\S{1,80}){0,3}? (?:not (?:be )?found|does not exist)"
+    r"|\bno such key\b|\bno (?:private |secret |matching )?keys? found|\bkey_?not_?found"
+    r"|\b(?:cannot|can't|could not|couldn't|failed to|unable to) find (?:the |a )?(?:private |secret )?key\b(?! file)"
+    r"|PKCS11_get_private_key returned NULL",
+    re.IGNORECASE,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +55,7 @@ class Explanation:
     found: str
     """The part that was recognized."""
     source: str
-    """Where such a text comes from: pkcs11, cloudhsm-cli, sdk log, java or kms."""
+    """Where such a text comes from: pkcs11, cloudhsm-cli, sdk log, java, kms or application."""
     means: str
     """What the recognized part means."""
     next: str
@@ -66,7 +75,20 @@ def explain(text: str) -> tuple[Explanation, ...]:
         *_java_errors(text),
         *_key_store_errors(text),
         *map(_explain_return_value, dict.fromkeys(_return_values(text))),
+        *_missing_key(text),
     )
+
+
+def _missing_key(text: str) -> Iterator[Explanation]:
+    if match := _MISSING_KEY.search(text):
+        yield Explanation(
+            found=printable(match[0]),
+            source="application",
+            means="if this happens only now and then, one HSM probably lacks the key; "
+            "if always, the key is deleted, or has another label or owner",
+            next="do not create the key again; run " + Command("sync check", cluster=SAME_CLUSTER),
+            page="hsmctl help incidents",
+        )
 
 
 def _java_errors(text: str) -> Iterator[Explanation]:

@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.private_files import write_private
 from hsmctl.base.typed_json import read_as
-from hsmctl.state.rules.roster import RETENTION, Roster
+from hsmctl.state.rules.roster import RETENTION, ClusterOutline, Roster
 
 _REWRITTEN_AFTER = timedelta(minutes=1)
 """A reading of the same HSMs within this time is not written, because a wait reads every few seconds."""
@@ -37,6 +37,10 @@ class RosterFiles:
         if cluster.cluster_id in self._rosters:
             return self._rosters[cluster.cluster_id]
         return self._read(cluster.region).get(cluster.cluster_id, Roster())
+
+    def outlines(self, region: str) -> Mapping[str, ClusterOutline | None]:
+        """Return by id what is remembered of a region's clusters, also of deleted ones."""
+        return {cluster_id: roster.outline for cluster_id, roster in self._read(region).items()}
 
     def add(self, clusters: Sequence[Cluster], now: datetime) -> None:
         """Add a reading of clusters of one region."""

@@ -7,9 +7,9 @@ sync check also stores the roster as a note, which brings it to the other machin
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
@@ -47,6 +47,15 @@ class SeenHsm:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterOutline:
+    """What a restore needs to know about a cluster that AWS no longer lists."""
+
+    name: str = ""
+    subnets: Mapping[str, str] = field(default_factory=dict)
+    retention_days: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Roster:
     """The HSMs of one cluster, in the order in which they were first seen."""
 
@@ -54,6 +63,7 @@ class Roster:
     read_at: datetime | None = None
     empty_at: datetime | None = None
     """The last reading in which no HSM could have been backed up."""
+    outline: ClusterOutline | None = None
 
     def after(self, cluster: Cluster, now: datetime) -> Roster:
         """Return the roster with a further reading of the cluster."""
@@ -75,7 +85,12 @@ class Roster:
                 )
             )
         empty_at = None if cluster.member_count else now
-        return self.merged(Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at))._without_old(now)
+        outline = self.outline
+        if not (outline and cluster.state.is_deleted):  # a deleted cluster may have lost its tags
+            retention_days = cluster.backup_retention_days
+            outline = ClusterOutline(name=cluster.name, subnets=cluster.subnets, retention_days=retention_days)
+        reading = Roster(hsms=tuple(sightings), read_at=now, empty_at=empty_at, outline=outline)
+        return self.merged(reading)._without_old(now)
 
     def _without_old(self, now: datetime) -> Roster:
         return replace(self, hsms=tuple(seen for seen in self.hsms if now - seen.last_seen <= RETENTION))
@@ -97,6 +112,7 @@ class Roster:
             hsms=tuple(sorted(by_id.values(), key=lambda seen: (seen.first_seen, seen.joined_after or NEVER))),
             read_at=_latest(self.read_at, other.read_at),
             empty_at=_latest(self.empty_at, other.empty_at),
+            outline=other.outline or self.outline,
         )
 
     def with_notes(self, observations: Iterable[Observation]) -> Roster:

@@ -61,6 +61,7 @@ def region_readers(
             if region:
                 regional_connection = session.connection_in_region(connection, region)
             account = regional_connection.account  # made here, not in the worker threads
+            options = replace(options, is_other_region=bool(region) and region != connection.account.region)
             if count_request:
                 _count_requests(regional_connection, count_request)
             # A command that ends after one result may cache AWS's responses; one that keeps running may not.

@@ -14,6 +14,7 @@ from datetime import timedelta
 
 import click
 
+from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.cluster_section import unmatched_sections
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
@@ -82,6 +83,7 @@ def noun(
     longer = Command("status", cluster=None, options={"--timeout": larger_limit()}, repeats=True)
     options = StatusOptions(
         ids=clusters,
+        reports_deleted=True,
         oldest_backup=timedelta(seconds=max_age),
         host=host,
         reach=not no_reach,
@@ -107,7 +109,11 @@ def noun(
             shown = replace(shown, severity=StatusSeverity.UNKNOWN, exit=ExitCode.PARTIAL)
     warnings: tuple[str, ...] = ()
     if not contexts:
-        warnings = unmatched_sections(session.connection.context, session.connection.account.listed_so_far())
+        context = session.connection.context
+        deleted = [row for row in shown.clusters if row.state == ClusterState.DELETED]
+        reported = {name for row in deleted for name in (row.cluster_id, row.name)}
+        sections = {key: section for key, section in context.cluster.items() if key not in reported}
+        warnings = unmatched_sections(replace(context, cluster=sections), session.connection.account.listed_so_far())
     code = session.show(view, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)

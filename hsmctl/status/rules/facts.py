@@ -20,6 +20,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.aws.key_store import KeyStore
 from hsmctl.aws.metrics import Samples
 from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
+from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import CLUSTER_ID, ClusterSection
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.storage import Hold
@@ -98,6 +99,10 @@ class Facts:
     """The numbers of HSMs and zones that the settings ask for."""
     section: ClusterSection = field(default_factory=lambda: ClusterSection(CLUSTER_ID))
     """The section of the configuration for this cluster, which suggested `config set` commands name."""
+    end_of_watch: Fix | None = None
+    """For a deleted cluster that the command or the settings name, how to stop watching it."""
+    region_clusters: Outcome[Sequence[Cluster]] | None = None
+    """All clusters of the region; one of them may have been restored from a deleted one."""
     context_name: str = ""
     clients: frozenset[str] = frozenset()
     """The names of the clients that the settings assign to this cluster."""

@@ -41,6 +41,7 @@ from hsmctl.status.rules.cluster_findings import (
     restore_test_finding,
     with_continuation_advice,
 )
+from hsmctl.status.rules.deleted_cluster import deleted_cluster_problem
 from hsmctl.status.rules.drill_leftovers import is_being_tested
 from hsmctl.status.rules.fact_findings import (
     interrupted_operation_problems,
@@ -162,6 +163,11 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     age of its backups.
     """
     cluster = facts.cluster
+    if facts.end_of_watch:
+        yield deleted_cluster_problem(facts, facts.end_of_watch)
+        yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", lambda _: ())
+        yield from interrupted_operation_problems(facts)
+        return
     if is_being_tested(cluster, facts.at):
         yield restore_test_finding(cluster)
         return

@@ -524,6 +524,11 @@ class EvidenceChecks(Service):
         findings = [explain_new_hsms(finding, report.evidence, new_ids) for finding in needed_findings]
         return replace(report, findings=with_next_steps(findings, situation))
 
+    def stored_situation(self, cluster: Cluster) -> Situation:
+        """Return what the journal and earlier checks say, without reading the HSMs."""
+        no_evidence = ClusterEvidence(cluster_id=cluster.cluster_id, active=())
+        return self.situation(cluster, no_evidence, self.recall(cluster).observations)
+
     def situation(self, cluster: Cluster, evidence: ClusterEvidence, observations: Sequence[Observation]) -> Situation:
         """Add what was done already to a check. A hold or a journal that cannot be read counts as empty."""
         situation = Situation(

@@ -52,7 +52,7 @@ from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver, left_over_hsms
 from hsmctl.sync.rules.advice.situation import Situation, repaired_hsm
-from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, format_deadline
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, format_deadline
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
 from hsmctl.sync.rules.removing.last_copy import LastCopyInputs, support_advice
@@ -166,6 +166,11 @@ class HsmRepairs(Service):
         )
         if joining:
             return replace(plan, cost="one more HSM until the deletion")
+        own_ids = {purchase.hsm_id for purchase in faulty.situation.purchases}
+        replacement_id = faulty.replacements[0].hsm_id
+        if own_ids.isdisjoint(faulty.situation.roster.line_of(replacement_id)):
+            warning = f"the repair buys no HSM, because {replacement_id} was added elsewhere and can take this place"
+            return replace(plan, warnings=(*plan.warnings, warning))
         return plan
 
     def sequel(self, plan: Plan) -> Plan | None:
@@ -176,7 +181,7 @@ class HsmRepairs(Service):
         deletion = repaired_hsm(plan)
         if deletion is None:
             return None
-        situation = self._recall(self.account.cluster(plan.target))
+        situation = self.use(EvidenceChecks).stored_situation(self.account.cluster(plan.target))
         successor = situation.roster.successor_of(deletion.hsm, situation.cluster, deletion.place)
         if successor is None:
             return None
@@ -234,7 +239,7 @@ class HsmRepairs(Service):
             name = find_hsm(cluster, name).hsm_id
             if not self.use(Successors).own_roster(cluster).successor_of(name, cluster):
                 return None
-        situation = self._recall(cluster)
+        situation = self.use(EvidenceChecks).stored_situation(cluster)
         left_over = _left_over(situation, name)
         successor = left_over.successor if left_over else situation.roster.successor_of(name, cluster)
         if not successor and (name in situation.actions.deleted_ids or not situation.roster.find(name)):
@@ -273,12 +278,6 @@ class HsmRepairs(Service):
         steps = (wait, delete.with_inputs(hold_terms), wait_gone, last_step)
         return replace(removal, title=f"{removal.title}: {event}", steps=steps)
 
-    def _recall(self, cluster: Cluster) -> Situation:
-        """Return what the journal and earlier checks say, without reading the HSMs."""
-        checks = self.use(EvidenceChecks)
-        no_evidence = ClusterEvidence(cluster_id=cluster.cluster_id, active=())
-        return checks.situation(cluster, no_evidence, checks.recall(cluster).observations)
-
     def _zones_to_try(self, faulty: FaultyHsm, blocked_zones: Mapping[str, int]) -> list[str]:
         """Return the faulty HSM's AZ and then others that all clients reach, except those that will probably refuse."""
         cluster = faulty.situation.cluster
@@ -302,7 +301,7 @@ class HsmRepairs(Service):
             if refusal.faulty is None or not (is_refused or is_unanswered):
                 raise
             cluster = self.account.cluster(results["cluster_id"])
-            again = self._recall(cluster).repair_command(refusal.faulty)
+            again = self.use(EvidenceChecks).stored_situation(cluster).repair_command(refusal.faulty)
             if is_unanswered and not refusal.other_zone:
                 raise type(error)(error.what, error.why, "try again: " + again) from cause
             if refusal.other_zone and isinstance(error, OperationFailed):

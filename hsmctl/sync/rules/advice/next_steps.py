@@ -31,6 +31,7 @@ from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
+from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
@@ -546,6 +547,10 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
     cluster = situation.cluster
     options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
     used_zones = cluster.active_zones
+    if not existing_hsms(cluster) and size.hsms > 1:  # with one HSM, clients would refuse every key
+        command = Command("cluster scale", cluster=cluster.cluster_id, options={"--to": str(size.hsms), **options})
+        says = "They get the keys of the last backup, and are billed by the hour. Then restart the applications."
+        return NextStep(StepAction.REPLACE, f"Add {size.hsms} HSMs", says, command, due=True)
     if len(cluster.active_hsms) < max(size.hsms, 1):
         command = Command("hsm add", cluster=cluster.cluster_id, options=options)
         return NextStep(StepAction.REPLACE, "Add an HSM", "It is billed by the hour.", command, due=True)

@@ -1,0 +1,56 @@
+"""Finds the deleted clusters that a command or the settings still name.
+
+AWS lists a deleted cluster only for a while. After that its backups show that it has existed, and this machine may
+remember its name, subnets and retention.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.errors import Denied
+from hsmctl.connection import Service
+from hsmctl.state.rules.roster import ClusterOutline
+
+
+class DeletedClusters(Service):
+    """It sends no request while AWS lists a cluster for every name."""
+
+    def named(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
+        """Return the newest deleted cluster for each name or id that no existing cluster has.
+
+        Args:
+            listed: What DescribeClusters shows for these names.
+        """
+        deleted = {}
+        for name in names:
+            matches = _with_name(name, listed) or _with_name(name, self._of_backups(listed))
+            if matches and all(cluster.state.is_deleted for cluster in matches):
+                newest = max(matches, key=lambda cluster: str(cluster.created))
+                deleted[newest.cluster_id] = newest
+        return list(deleted.values())
+
+    def _of_backups(self, listed: Sequence[Cluster]) -> Iterator[Cluster]:
+        """Yield the cluster of each backup that was taken in this region, newest first, unless it exists."""
+        existing_ids = {cluster.cluster_id for cluster in listed if not cluster.state.is_deleted}
+        with suppress(Denied):  # the name is then reported as not found
+            backups = self.account.read_once("backups of the region", self.plane.backups)
+            remembered = self.connection.rosters.outlines(self.plane.region)
+            for backup in sorted(backups, key=lambda backup: str(backup.created), reverse=True):
+                if backup.source_region or backup.cluster_id in existing_ids:
+                    continue
+                outline = remembered.get(backup.cluster_id) or ClusterOutline(name=backup.tags.get("Name", ""))
+                yield Cluster(
+                    cluster_id=backup.cluster_id,
+                    state=ClusterState.DELETED,
+                    region=self.plane.region,
+                    tags={"Name": outline.name},
+                    subnets=outline.subnets,
+                    backup_retention_days=outline.retention_days,
+                )
+
+
+def _with_name(name: str, clusters: Iterable[Cluster]) -> list[Cluster]:
+    return [cluster for cluster in clusters if name in (cluster.cluster_id, cluster.name)]

@@ -1,0 +1,156 @@
+"""`status` reports a deleted cluster for as long as somebody names it, with the backup that brings it back."""
+
+import re
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from support.manual_in_memory import Reader
+from support.world import CLUSTER, NOW, World
+
+from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, ClusterState
+from hsmctl.base.errors import Denied
+
+OTHER = "cluster-bbbbbbbbbbb"
+NEWEST = Backup(backup_id="backup-nnnnnnnnnnn", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
+OLDER = replace(NEWEST, backup_id="backup-ooooooooooo", created=NOW - timedelta(days=1))
+SETTINGS = (f"clusters {CLUSTER}", "cluster.orders.min_azs 2", f"cluster.{CLUSTER}.min_azs 2")
+
+
+@pytest.fixture
+def reader(tmp_path):
+    reader = Reader(World(), tmp_path)
+    reader.world.plane.backup_list = (OLDER, NEWEST)
+    change(reader, hsms=(), backup_retention_days=30)
+    return reader
+
+
+def change(reader, cluster_id=CLUSTER, **values):
+    held = reader.world.plane.held
+    held[cluster_id] = replace(held[CLUSTER], cluster_id=cluster_id, **values)
+
+
+def being_deleted(reader):
+    change(reader, state=ClusterState.DELETE_IN_PROGRESS)
+
+
+def deleted(reader):
+    change(reader, state=ClusterState.DELETED)
+
+
+def listed_without_tags(reader):
+    reader.type("hsmctl status", 1)
+    change(reader, state=ClusterState.DELETED, tags={})
+
+
+def no_longer_listed(reader):
+    reader.type("hsmctl status", 1)
+    reader.world.plane.held.clear()
+
+
+def status(reader, words="", exit_code=1):
+    return " ".join(reader.type(f"hsmctl status {words}", exit_code).split())
+
+
+ENDS = (being_deleted, deleted, listed_without_tags, no_longer_listed)
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("name", ["orders", CLUSTER])
+def test_the_command_names_it(reader, end, name):
+    end(reader)
+    said = status(reader, name)
+    assert f"--from-backup {NEWEST.backup_id}" in said
+    assert f"last day of its retention is {NOW + timedelta(days=30):%Y-%m-%d}" in said
+    assert "Leave it out of this command" in said
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_the_settings_name_it_until_the_printed_command(reader, end, setting):
+    reader.type(f"hsmctl config set {setting}")
+    end(reader)
+    said = reader.type("hsmctl status", 1)
+    assert "matches no cluster" not in said
+    reader.type(re.search("hsmctl config unset .*", said)[0])
+    assert "critical" not in status(reader, exit_code=0)
+
+
+@pytest.mark.parametrize("options", ["", "--all", "--host", "--no-reach", "--regions eu-central-1"])
+def test_no_option_hides_it_from_nagios(reader, options):
+    reader.type("hsmctl config set cluster.orders.min_hsms 0")
+    deleted(reader)
+    assert "CRITICAL" in status(reader, f"{options} -o nagios", 2)
+
+
+def test_the_other_clusters_of_the_settings_stay_watched(reader):
+    change(reader, OTHER, tags={})
+    reader.type(f"hsmctl config set clusters {CLUSTER},{OTHER}")
+    deleted(reader)
+    assert f"config set clusters {OTHER}" in status(reader)
+
+
+def test_a_machine_that_never_saw_it_goes_by_the_tags_of_its_backups(reader):
+    reader.world.plane.held.clear()
+    reader.world.plane.backup_list = (replace(NEWEST, tags={"Name": "orders"}),)
+    assert "AWS no longer shows when that backup expires" in status(reader, "orders")
+
+
+def test_a_copy_from_another_region_shows_no_deletion(reader):
+    reader.world.plane.held.clear()
+    reader.world.plane.backup_list = (replace(NEWEST, source_region="eu-west-1"),)
+    assert "not found" in status(reader, CLUSTER, 3)
+
+
+def test_a_renamed_cluster_is_not_deleted(reader):
+    change(reader, tags={"Name": "sales"})
+    reader.world.plane.backup_list = (replace(NEWEST, tags={"Name": "orders"}),)
+    assert "no cluster orders" in status(reader, "orders", 3)
+
+
+def test_a_new_cluster_takes_the_name_over(reader):
+    change(reader, OTHER)
+    deleted(reader)
+    assert status(reader, "orders -o name") == OTHER
+
+
+@pytest.mark.parametrize(
+    ("backup", "advice"),
+    [
+        (replace(NEWEST, state=BackupState.PENDING_DELETION), f"backup undelete {NEWEST.backup_id}"),
+        (replace(NEWEST, state=BackupState.DELETED), "no usable backup"),
+        (replace(NEWEST, never_expires=True), "does not expire"),
+    ],
+)
+def test_the_advice_follows_the_backup(reader, backup, advice):
+    reader.world.plane.backup_list = (backup,)
+    deleted(reader)
+    assert advice in status(reader, "orders")
+
+
+def test_unreadable_backups_are_not_taken_for_none(reader):
+    def deny(*_):
+        raise Denied("cloudhsm:DescribeBackups denied")
+
+    reader.world.plane.backups = deny
+    deleted(reader)
+    assert "Look for a backup" in status(reader, "orders")
+
+
+@pytest.mark.parametrize(
+    ("values", "is_restored"),
+    [
+        ({}, True),
+        ({"source_backup_id": OLDER.backup_id}, False),
+        ({"tags": {DRILL_TAG: "test"}}, False),
+        ({"state": ClusterState.DELETED}, False),
+    ],
+)
+def test_no_second_restore_is_advised(reader, values, is_restored):
+    change(reader, OTHER, **{"source_backup_id": NEWEST.backup_id, "tags": {}, **values})
+    deleted(reader)
+    assert ("--from-backup" not in status(reader, CLUSTER)) == is_restored
+
+
+def test_a_cluster_that_lost_all_hsms_gets_two_at_once(reader):
+    assert f"cluster scale {CLUSTER} --to 2 --update-clients" in status(reader)
