@@ -14,6 +14,7 @@ from hsmctl.access.typed_commands import typed_commands
 from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.cluster.change_preconditions import ChangeEffects, ChangePreconditions
+from hsmctl.cluster.rules.revocations import older_backup_warnings
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.quorum import spare_warnings
@@ -75,7 +76,7 @@ class AdminPlans(Service):
             steps=steps,
             preconditions=(*preconditions, *self.use(Admins).login_obstacles(access, users, role)),
             noun=self.noun,
-            warnings=warnings,
+            warnings=(*warnings, *older_backup_warnings(steps)),
         )
 
     def _open_console(self, step: Step) -> AbstractContextManager[CliConsole]:

@@ -14,7 +14,7 @@ from hsmctl.base.errors import AlreadyExists, Conflict, PinError, SourceBlocked
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
-from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_name
+from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, acting_admin, as_admin, check_name
 from hsmctl.password.passwords import Passwords
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.token.login import Login
@@ -31,7 +31,7 @@ class ExistingUser(Service):
         if user is None:
             return None
         if user.troubles:
-            raise _difference(name, user.problems, user.troubles[0].repair(name))
+            raise _difference(name, user.problems, as_admin(user.troubles[0].repair(name), acting_admin(listing.users)))
         if user.role != role:
             raise _difference(name, f"its role is {user.role}, not {role}", "choose another name")
         if listing.connected < cluster.member_count:

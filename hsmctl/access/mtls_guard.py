@@ -199,41 +199,51 @@ class MtlsGuard(Service):
     def check_restore(self, backup: Backup, states: Iterable[ClientState]) -> tuple[Precondition, ...]:
         """Check hosts against the trust anchors and the enforcement that come back with a backup.
 
-        The backup's policy is reconstructed from the original cluster and from the journal. If that fails although the
-        original has an ACTIVE HSM that supports mTLS, the result is one unknown precondition, which does not refuse the
-        restore. Otherwise an unknown policy, like one without anchors, gives nothing to check.
+        The backup's policy is reconstructed from the original cluster and from the journal. That misses changes made
+        elsewhere, so a certificate is in doubt unless the journal shows its trust anchor. A doubt refuses nothing, and
+        there is none without a sign of mutual TLS.
         """
         policies = self.use(MtlsPolicies)
         policy = policies.policy_of_backup(backup)
         original_id = backup.source_cluster or backup.cluster_id
-        if policy is None and policies.should_have_readable_anchors(original_id):
+        has_changed = policies.has_changed_since(backup)
+        if policy and not policy.anchors and not has_changed:
+            return ()
+        states = tuple(states)
+        checks: tuple[Precondition, ...] = ()
+        if policy and policy.anchors:
+            trusts = [policies.judge_certificates(state, original_id, policy.anchors) for state in states]
+            checks = _connectivity_preconditions(trusts, policy)
+            judged_hosts = {trust.host for trust in trusts if trust.problems or trust.unread}
+            states = tuple(state for state in states if state.host not in judged_hosts)
+        doubts = [HostTrust(host=state.host, unread=policies.restore_doubt(backup, state)) for state in states]
+        checks += _connectivity_preconditions(doubts, None)
+        if policy is None and not checks and (has_changed or policies.should_have_readable_anchors(original_id)):
             why = f"the trust anchors of {original_id} could not be read"
             return (Precondition(what="the backup's mutual TLS accepts the hosts", holds=True, unknown=True, why=why),)
-        if policy is None or not policy.anchors:
-            return ()
-        trusts = [policies.judge_certificates(state, original_id, policy.anchors) for state in states]
         fix = (
             "restore a newer backup, or give the host a certificate of a CA that was registered when this one was "
             "taken; run there: configure-cli --client-cert-hsm-tls-file FILE --client-key-hsm-tls-file FILE"
         )
-        return tuple(replace(check, fix=fix) for check in _connectivity_preconditions(trusts, policy))
+        return tuple(replace(check, fix=fix) for check in checks)
 
     def add_restore_warnings(self, plan: Plan, backup_id: str) -> Plan:
         """Return the plan with a warning about the original cluster's hosts that a restore would reject.
 
-        The plan of a restore sets up no host, so this does not refuse it.
+        The plan of a restore sets up no host, so this does not refuse it. Hosts in doubt are named among its checks.
         """
         backup = self.use(Clusters).backup(backup_id)
         checks = self.check_restore(backup, self._read_hosts(backup.source_cluster or backup.cluster_id))
         warnings = [f"{check.problem}: {check.why}" for check in checks if not check.holds]
-        return replace(plan, warnings=(*plan.warnings, *warnings))
+        doubts = [check for check in checks if check.holds]
+        return replace(plan, warnings=(*plan.warnings, *warnings), preconditions=(*plan.preconditions, *doubts))
 
     def _read_hosts(self, cluster_id: str) -> Iterator[ClientState]:
         """Yield the hosts of a cluster that answer; none is asked before the first is needed."""
         try:
             hosts = self.connection.host_names(cluster_id, self.connection.clients.names())
         except (Conflict, UsageError):  # the cluster is gone, and its settings are found by its name
-            return
+            hosts = self.connection.clients.names()
         outcomes = dict(fan_out(hosts, self.connection.clients.inspect, clock=self.clock))
         yield from (outcome.value for outcome in map(outcomes.get, hosts) if isinstance(outcome, Ok))
 

@@ -94,6 +94,30 @@ class MtlsPolicies(Service):
             return _apply_changes(None, earlier_changes)
         return _undo_changes(self.with_enforcement(originals[0], current_policy), later_changes, earlier_changes)
 
+    def has_changed_since(self, backup: Backup) -> bool:
+        """Return whether the journal has a change of mutual TLS that the backup lacks."""
+        taken_at = backup.created or self.clock.now()
+        return any(change.at > taken_at for change in self._journal_changes(backup.source_cluster or backup.cluster_id))
+
+    def restore_doubt(self, backup: Backup, state: ClientState) -> str:
+        """Say why a backup may reject a host's certificate; empty without one, or if the journal shows it trusted."""
+        original_id = backup.source_cluster or backup.cluster_id
+        if not any(certificate_paths(state, original_id).values()):
+            return ""
+
+        def is_trusted_after(changes: Sequence[_PolicyChange]) -> bool:
+            policy = _apply_changes(None, changes)
+            trust = self.judge_certificates(state, original_id, policy.anchors if policy else ())
+            return not trust.unread and set(trust.problems.values()) <= {NO_CERTIFICATE}
+
+        taken_at = backup.created or self.clock.now()
+        changes = list(self._journal_changes(original_id))
+        if is_trusted_after([change for change in changes if change.at <= taken_at]):
+            return ""
+        if is_trusted_after(changes):
+            return "its client certificate may be rejected, because its trust anchor was registered after the backup"
+        return "hsmctl cannot tell whether the backup has the trust anchor of its client certificate"
+
     def should_have_readable_anchors(self, cluster_id: str) -> bool:
         """Return whether a cluster can have trust anchors, and has an HSM from which to read them."""
         originals = [cluster for cluster in self.account.describe_clusters() if cluster.cluster_id == cluster_id]

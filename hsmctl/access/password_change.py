@@ -77,6 +77,12 @@ _logger = logging.getLogger(__name__)
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
+_STRANGERS_SESSION = (
+    ". If the session is not yours, no command of CloudHSM ends it, nor does a change of a security group: stop its host,"
+    " or deny that address in the network ACL of the HSMs' subnets. To see who can reach the HSMs: "
+) + Command("net exposure", cluster=SAME_CLUSTER)
+"""A security group keeps the connections that it tracks (EC2 user guide, security-group-connection-tracking)."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class RotationInputs(RoleInputs):
@@ -530,7 +536,7 @@ class PasswordChanges(Service):
                 fix = log_out_advice(user.name, user.role)
                 if user.role is Role.CRYPTO_USER:
                     fix = f"if a sync check was running, repeat the command; otherwise {fix}"
-                raise DeviceError(error.what, why, fix) from error
+                raise DeviceError(error.what, why, fix + _STRANGERS_SESSION) from error
 
         yield from self.use(PasswordProofs).set_password(step, password, change, log_in_with=log_in_with)
         return {"user": user.name}

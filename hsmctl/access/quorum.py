@@ -20,7 +20,7 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.step_secret import StepSecret
-from hsmctl.cluster.approvals import registration_results
+from hsmctl.cluster.approvals import registered_keys, registration_results
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses
 from hsmctl.host.approval import AdminAccess, Approval
 from hsmctl.host.rules.cli_messages import TOO_FEW_APPROVALS
@@ -35,7 +35,7 @@ from hsmctl.host.rules.quorum import (
     approvers,
     check_value,
 )
-from hsmctl.host.rules.user import HsmUser, Role, find
+from hsmctl.host.rules.user import ENABLED, HsmUser, Role, find
 from hsmctl.key.admin_login.admins import Admins
 
 if TYPE_CHECKING:
@@ -67,6 +67,8 @@ class ApproverInputs(Inputs):
 
     key: str
     role: Role = Role.ADMIN
+    replaces: str | None = None
+    """Set if the user is registered already, and not known to have this key."""
 
 
 class Quorums(AdminPlans):
@@ -143,7 +145,12 @@ class Quorums(AdminPlans):
         signing_keys = self.use(UserSigningKeys)
         access = signing_keys.registration_access(access, user, key)
         says = f"register {key} as the approval key of {access.admin}"
-        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, ApproverInputs(key=key, role=role))
+        inputs = ApproverInputs(key=key, role=role)
+        if user.quorum == ENABLED and not user.mfa:  # with MFA, only the same key is accepted
+            registered = registered_keys(self.journal, cluster.cluster_id).get(user.name)
+            if registered is None or registered != self.use(Admins).key_fingerprint(key):
+                inputs = replace(inputs, replaces="yes")
+        step = access.step(AccessAction.REGISTER_APPROVER, says, Effect.CHANGE, inputs)
         title = f"register {access.admin} as an approver"
         plan = self._plan(cluster, access, title, (step,), ChangeEffects(user=access.admin), role=role)
         if user.name not in self.connection.context_of(cluster).admin_keys and not user.mfa:

@@ -9,9 +9,9 @@ coverage.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from functools import partial
 
@@ -39,16 +39,20 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.cluster.change_preconditions import ChangeEffects, admin_uses, host_uses
+from hsmctl.cluster.lockout import Lockouts
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.key_place import normalize_key_place
-from hsmctl.host.rules.quorum import QuorumTopic, registration_command, with_repair_options
+from hsmctl.host.rules.quorum import QuorumTopic, QuorumValues, registration_command, with_repair_options
 from hsmctl.host.rules.user import (
     FULL,
     INCONSISTENT,
     KMS_USER,
+    NO_ADMIN,
     HsmUser,
     Role,
     UserDefect,
+    acting_admin,
+    as_admin,
     check_name,
     find,
     with_retired,
@@ -62,6 +66,7 @@ from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_listing import KeyListings
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
+from hsmctl.sync.rules.evidence.user_findings import advice_without_admin, with_admin_steps
 from hsmctl.sync.rules.listing.key_listing import count_still_connected
 
 RECHECK_COVERAGE_AFTER = timedelta(minutes=15)
@@ -86,6 +91,8 @@ class Users:
     users: tuple[HsmUser, ...]
     degraded: int = 0
     """The number of DEGRADED HSMs with users, which can be among the connected ones."""
+    fixes: Mapping[str, str] = field(default_factory=dict)
+    """By user, the step for its first known defect, with the admin and bundle that it needs. Only a check sets it."""
 
     @property
     def mark(self) -> Mark:
@@ -196,24 +203,25 @@ class UserAccounts(AdminPlans):
             connected=listing.connected,
             users=listing.users,
         )
-        return listing, checks.observe(cluster, judge(evidence), memory, self.clock.now())
+        users = listing.users
+        repairs = {user.name: user.troubles[0].repair(user.name) for user in users if user.mark is Mark.BAD}
+        values = self._quorum_values(listing) if repairs else None
+        report = judge(evidence)
+        findings = tuple(with_admin_steps(finding, users, values) for finding in report.findings)
+        report = checks.observe(cluster, replace(report, findings=findings), memory, self.clock.now())
+        fixes = {name: with_repair_options(repair, users, values) for name, repair in repairs.items()}
+        for name, advice in advice_without_admin(report.findings).items():
+            fixes[name] = NO_ADMIN if advice == fixes.get(name) else advice  # the usual advice is this very listing
+        return replace(listing, fixes=fixes), report
 
-    def repair_commands(self, listing: Users) -> dict[str, str]:
-        """Return, by user name, the command that repairs the first known defect, with the admin and bundle it needs."""
-        faulty_users = [user for user in listing.users if user.mark is Mark.BAD]
-        if not faulty_users:
-            return {}
-        quorum_values = None
-        # Without these values, the repair itself asks for the bundle.
+    def _quorum_values(self, listing: Users) -> QuorumValues | None:
+        """Return the quorum values; None if they cannot be read. A repair then asks for the bundle itself."""
         with (
             suppress(DeviceError, Unreachable),
             self.connection.console.open(listing.cluster_id, listing.host) as console,
         ):
-            quorum_values, _tokens = console.quorum()
-        return {
-            user.name: with_repair_options(user.troubles[0].repair(user.name), listing.users, quorum_values)
-            for user in faulty_users
-        }
+            return console.quorum()[0]
+        return None
 
     def plan_create(self, cluster: Cluster, access: AdminAccess, name: str, role: Role, sink: str = "") -> Plan:
         """Plan to create a user on every HSM; `sink` is the place of its password, if not the context's.
@@ -228,7 +236,7 @@ class UserAccounts(AdminPlans):
             user = users[name]
             why = f"role {user.role}, {user.problems or 'coverage full'}"
             fix = Command("user list", cluster=SAME_CLUSTER) if user.healthy else user.troubles[0].repair(name)
-            raise AlreadyExists(f"user {name} exists", why, fix)
+            raise AlreadyExists(f"user {name} exists", why, as_admin(fix, acting_admin(tuple(users.values()))))
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
@@ -331,7 +339,7 @@ class UserAccounts(AdminPlans):
         """
         users = self.list(cluster, access.host).users
         user = find(users, name)
-        _check_admin_is_healthy(users, access.admin)
+        self._check_admin_is_healthy(cluster, users, access.admin)
         steps = self._with_access_restored(cluster, access, user, _repair_steps(access, user, role))
         return self._repair_plan(cluster, access, f"repair user {user.name}", steps, _effects_on_approver(user))
 
@@ -348,9 +356,22 @@ class UserAccounts(AdminPlans):
             raise Conflict(
                 f"user {user.name}", "every connected HSM has it", Command("user list", cluster=SAME_CLUSTER)
             )
-        _check_admin_is_healthy(users, access.admin)
+        self._check_admin_is_healthy(cluster, users, access.admin)
         steps = (_replicate_step(access, user.name, _require_role(user)), _access_check_step(access, user))
         return self._repair_plan(cluster, access, f"replicate user {user.name}", steps, ChangeEffects(user=user.name))
+
+    def _check_admin_is_healthy(self, cluster: Cluster, users: Sequence[HsmUser], name: str) -> None:
+        """Raise Conflict if the admin who is to repair a user needs a repair itself."""
+        admin = find(users, name)
+        if admin.healthy:
+            return
+        other = acting_admin(users)
+        fix = "restore a backup: every admin has a problem"
+        if other is None:
+            fix = str(self.use(Lockouts).fix(cluster, users))
+        elif any(user.name == other and user.healthy for user in users):
+            fix = f"--admin {shell_word(other)}"
+        raise Conflict(f"admin {name} cannot repair a user", admin.problems, fix)
 
     def _require_user(self, cluster: Cluster, access: AdminAccess, name: str) -> HsmUser:
         return find(self.list(cluster, access.host).users, name)
@@ -773,17 +794,3 @@ def _require_role(user: HsmUser) -> Role:
             Command("user repair", user.name, cluster=SAME_CLUSTER, options={"--role": Blank("ROLE")}),
         )
     return Role(user.role)
-
-
-def _check_admin_is_healthy(users: Sequence[HsmUser], admin: str) -> None:
-    """Refuse to repair a user while the admin who logs in needs a repair.
-
-    Raises:
-        Conflict: the admin has a problem.
-    """
-    if not find(users, admin).healthy:
-        other_admins = [user.name for user in users if user.healthy and user.role == Role.ADMIN]
-        fix = "restore a backup: every admin has a problem"
-        if other_admins:
-            fix = f"--admin {shell_word(other_admins[0])}"
-        raise Conflict(f"admin {admin}", "this admin is inconsistent too; another admin must repair it first", fix)

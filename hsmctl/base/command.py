@@ -77,6 +77,14 @@ CLUSTER_AS_ARGUMENT: Mapping[str, ClusterWord] = {
 }
 """The verbs that are suggested with the cluster as their first argument. All others get `--cluster ID`, which every
 verb with a cluster takes, so a new verb needs no row."""
+ADMIN_VERBS = frozenset(
+    {
+        *("user create", "user delete", "user change-password", "user unlock", "user repair", "user replicate"),
+        *("user mfa enrol", "user mfa remove", "quorum set", "quorum delete", "mtls register", "mtls deregister"),
+        *("kms store create", "kms store repair"),
+    }
+)
+"""The changes that any admin can make, who is chosen with --admin."""
 _CONTEXT_OPTIONS = ("--context", "--region")
 """The options for which a suggested command's own value overrides that of the current run."""
 _TOKEN_OPTIONS = ("--on", "--crypto-user")
@@ -203,6 +211,10 @@ class Command(Advice):
         if typed is not None and typed.takes_token and self.takes_token:
             token_options = {option: typed.options[option] for option in _TOKEN_OPTIONS if option in typed.options}
             return self.with_changes(options={**token_options, **self.options}, context=context)
+        if typed is not None and self.verb in ADMIN_VERBS and "--admin" not in self.options:
+            admins = option_values(typed.options.get("--admin", ""))
+            if admins and admins != self.arguments:  # an admin cannot unlock or repair itself
+                return self.with_changes(options={"--admin": admins[0]}, context=context)
         return self.with_changes(context=context)
 
     def _repeat(self, typed: Command, context: ShellContext) -> Command:

@@ -14,7 +14,7 @@ from hsmctl.base.polling import Wait, poll_until
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
+from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults, operations
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.io.backups import AwsBackups
 from hsmctl.cluster.io.drill_manifest import has_manifest_of
@@ -45,6 +45,7 @@ from hsmctl.cluster.rules.past_drills import (
     unresolved_failure,
     without_failed_backups,
 )
+from hsmctl.cluster.rules.revocations import revoked_since
 from hsmctl.cluster.rules.source_backups import SourceBackups
 from hsmctl.connection import Service
 
@@ -172,6 +173,13 @@ class Backups(Service):
         failed_drills = [failure_of_backup(backup, drills) for backup in backups]
         return tuple(dict.fromkeys(str(drill) for drill in failed_drills if drill))
 
+    def revocation_warnings(self, backup: Backup) -> tuple[str, ...]:
+        """Return a warning that names what the journal has revoked since the backup, if anything."""
+        revoked = revoked_since(backup, operations(self.journal.records(backup.created)))
+        if not revoked:
+            return ()
+        return (f"a restore of this backup brings back access that was revoked since: {', '.join(revoked)}",)
+
     def plan_copy(self, backup: Backup, region: str) -> Plan:
         """Plan to copy the backup to another region and wait until the copy is READY.
 
@@ -197,6 +205,7 @@ class Backups(Service):
         )
         warnings = (
             *self.failed_drill_warnings(backup),
+            *self.revocation_warnings(backup),
             f"no retention policy applies in {region}: the copy stays until you delete it",
         )
         return self._plan(f"copy {backup.backup_id} to {region}", backup, steps, is_ready(backup), warnings=warnings)

@@ -81,7 +81,7 @@ class LockedUserCheck:
         if isinstance(users, Failed):
             _logger.warning("cannot check whether user %s is locked; attempts left: unknown (%s)", name, users.error)
             return
-        check_may_log_in(find(users.value, name), Role.CRYPTO_USER)
+        check_may_log_in(find(users.value, name), Role.CRYPTO_USER, users.value)
 
     def _start_reading(self, cluster_id: str) -> _Reading:
         return FanOut([cluster_id], self._users, self._clock)

@@ -352,7 +352,7 @@ class ClusterUp(Service):
         checks: list[Precondition] = []
         if cluster.cluster_id:
             for host in all_hosts:
-                if host.use and not host.is_configured:
+                if (host.use or host.is_orphaned) and not host.is_configured:
                     checks += guard.check_host(cluster, host.state)
         elif backup_id:
             checks += guard.check_restore(self.use(Clusters).backup(backup_id), [host.state for host in all_hosts])

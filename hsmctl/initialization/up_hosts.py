@@ -16,7 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import new_section
 from hsmctl.base.command import Command, waive
 from hsmctl.base.errors import Conflict, HsmctlError
@@ -27,12 +27,14 @@ from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
     addresses_must_be_of_cluster,
+    are_abandoned,
     foreign_side_entries,
     former_addresses,
     names_cluster,
@@ -54,6 +56,8 @@ class UpHost:
     """The other clusters that the host is configured for; false if there are none."""
     is_configured: bool
     """Whether the host needs no change: the cluster is initialized, and the host has its addresses and its CA."""
+    is_orphaned: bool = False
+    """Whether it is free because the cluster that it is configured for is deleted."""
 
     @property
     def name(self) -> str:
@@ -200,7 +204,32 @@ class UpHosts(Service):
             use = other_use(state, cluster, former_addresses(self._account_operations(), cluster, others))
             if state.ca_files and trusts_cluster and addresses_must_be_of_cluster(use, cluster, others):
                 use = OtherUse()
-        return UpHost(state=state, use=use, is_configured=is_configured)
+        host = UpHost(state=state, use=use, is_configured=is_configured)
+        if use and host.can_be_switched and self._serves_only_deleted(host, cluster):
+            return replace(host, use=OtherUse(), is_orphaned=True)
+        return host
+
+    def _serves_only_deleted(self, host: UpHost, cluster: Cluster) -> bool:
+        """Return whether AWS lists the host's clusters as DELETED. One that is not listed may be in another account.
+
+        Addresses without a cluster id are a deleted cluster's if they lie in its subnets, and the host trusts its CA.
+        """
+        clusters = self.account.describe_clusters()
+        deleted = [other for other in clusters if other.state is ClusterState.DELETED]
+        if not {*host.use.cluster_ids} <= {other.cluster_id for other in deleted}:
+            return False
+        if not host.use.addresses:
+            return True
+        subnet_ids: list[str] = []
+        for other in deleted:
+            if other.certificates.cluster and any(
+                self.is_cluster_ca(pem, other) for pem in host.state.ca_files.values()
+            ):
+                subnet_ids += other.subnets.values()
+        if not subnet_ids:
+            return False
+        ranges = [subnet.cidr for subnet in self.use(AwsClusterPlacement).subnets(subnet_ids) if subnet.cidr]
+        return are_abandoned(host.use.addresses, ranges, other_clusters(cluster, clusters))
 
     def is_cluster_ca(self, pem: str, cluster: Cluster) -> bool:
         """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""

@@ -238,8 +238,9 @@ class UpSteps(Service):
         playbook = self.use(ClientSteps).playbook()
         # The CA comes before the configure tool, as in the user guide (cluster-connect).
         yield from _run_steps(self._ca_steps(state, cluster, pem, inputs), playbook, results)
-        if inputs.switch or not has_addresses(state, cluster):
-            plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=bool(inputs.switch))
+        may_switch = bool(inputs.switch) or host.is_orphaned
+        if may_switch or not has_addresses(state, cluster):
+            plan = self.use(ClientSetups).plan_configure(cluster, inputs.host, may_switch=may_switch)
             yield from _run_steps(plan.steps, playbook, results)
         if not state.ca_files:  # the new configuration says where the CA's certificate belongs
             state = self.connection.clients.inspect(inputs.host)

@@ -161,7 +161,10 @@ class Drills(Service):
                 *mtls_checks,
                 self._check_hsm_quota(clusters, client.hsms),
             ),
-            warnings=tuple(_warnings(client, signed_manifest.manifest.taken_at, self._backup_time(backup))),
+            warnings=(
+                *_warnings(client, signed_manifest.manifest.taken_at, self._backup_time(backup)),
+                *self.use(Backups).revocation_warnings(backup),
+            ),
             cost=self._describe_cost(client.hsms, steps),
         )
 

@@ -9,6 +9,7 @@ read here into findings.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from functools import partial
 
@@ -66,7 +67,7 @@ class RecoveryReports(Service):
         if standby_region := standby.choose_region(regions, region):
             copy_finding = standby.judge_copy(standby_region, newest_backup_id, past_drills, self.clock.now())
             standby_findings = (
-                copy_finding,
+                self._with_revocations(copy_finding, standby_region.copy),
                 *self._standby_findings(cluster, standby_region, max(1, len(cluster.active_hsms)), past_drills, reads),
             )
         else:
@@ -84,6 +85,11 @@ class RecoveryReports(Service):
             standby_region=standby_region.name if standby_region else region,
             standby=standby_findings,
         )
+
+    def _with_revocations(self, finding: RecoveryFinding, backup: Backup | None) -> RecoveryFinding:
+        """Add what was revoked since the finding's backup. It can still be restored, so the level stays."""
+        warnings = self.use(Backups).revocation_warnings(backup) if backup else ()
+        return replace(finding, says="; ".join((finding.says, *warnings)))
 
     def _regions_to_search(self, wanted: str | None) -> list[str]:
         others = [name for name in self.aws.regions() if name != self.plane.region]
@@ -142,7 +148,9 @@ class RecoveryReports(Service):
             yield RecoveryFinding("backup", BAD, parking.risk, str(parking.fix))
         else:
             returned_at = self.use(ParkedClusters).returned_at(cluster)
-            yield proof.judge_backup_age(cluster, without_failed_backups(backups, past_drills), now, returned_at)
+            usable_backups = without_failed_backups(backups, past_drills)
+            finding = proof.judge_backup_age(cluster, usable_backups, now, returned_at)
+            yield self._with_revocations(finding, newest_ready(usable_backups, cluster_id))
         yield proof.judge_manifest_age(
             cluster_id, max(self.use(Manifests).stored_files(cluster_id), default=None), now, max_age
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import click
@@ -84,7 +84,7 @@ def list_users(session: Session, cluster: str | None, client: str | None) -> int
     connection = session.connection
     target = connection.account.cluster_or_only(cluster)
     listing, report = connection.use(UserAccounts).check(target, client)
-    user_list = user_list_document(listing, connection.use(UserAccounts).repair_commands(listing))
+    user_list = user_list_document(listing)
     user_list = replace(user_list, sync_check=other_findings(session, target, subjects_seen(report)))
     return session.show(
         LIST,
@@ -243,14 +243,14 @@ def _user_accounts(session: Session) -> UserAccounts:
     return session.connection.use(UserAccounts)
 
 
-def user_list_document(listing: Users, fixes: Mapping[str, str]) -> UserList:
+def user_list_document(listing: Users) -> UserList:
     """Convert a listing of users to the output of `user list`."""
     return UserList(
         cluster_id=listing.cluster_id,
         host=listing.host,
         active=listing.active,
         connected=listing.connected,
-        users=tuple(_user_row(user, fixes.get(user.name)) for user in listing.users),
+        users=tuple(_user_row(user, listing.fixes.get(user.name)) for user in listing.users),
     )
 
 

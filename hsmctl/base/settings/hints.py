@@ -154,7 +154,8 @@ ADD_CLIENT = "add a client host: " + set_client(NAME, host=HOST)
 ADD_CRYPTO_USER = "add a crypto user: " + Command("config setup", cluster=None)
 """This suggests the set-up, which saves the user for one cluster. Setting the context's `user` would apply to every
 cluster."""
-SET_CUSTOMER_CA = "name the certificate of the customer CA: " + config_set({"customer_ca": FILE})
+CA_ON_HOSTS = "every client host has a copy, usually /opt/cloudhsm/etc/customerCA.crt"
+SET_CUSTOMER_CA = f"name the certificate of the customer CA ({CA_ON_HOSTS}): " + config_set({"customer_ca": FILE})
 SET_PRICE = "to see the amount: " + config_set({"price_per_hour": NUMBER})
 SET_HARDWARE_ROOTS = "give --aws-root FILE --manufacturer-root FILE, or name both files: " + config_set(
     {"hardware_roots": _EXAMPLES[SettingType.PATHS]}

@@ -6,11 +6,11 @@ If the setting `customer_ca` is missing, the hint is to set it. If it is set, th
 from __future__ import annotations
 
 from hsmctl.base.errors import HsmctlError, NoCustomerCa
-from hsmctl.base.settings.hints import SET_CUSTOMER_CA
+from hsmctl.base.settings.hints import CA_ON_HOSTS, SET_CUSTOMER_CA
 
 
 def customer_ca_hint(error: HsmctlError) -> str:
     """Return what to do if the context's customer CA cannot be used."""
     if isinstance(error, NoCustomerCa):
         return SET_CUSTOMER_CA
-    return "put the certificate of the cluster's CA into the file that customer_ca names"
+    return f"put the certificate of the cluster's CA into the file that customer_ca names; {CA_ON_HOSTS}"

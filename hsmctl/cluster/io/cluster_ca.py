@@ -20,7 +20,7 @@ from hsmctl.base.certificate_signatures import is_issued_by, parse_certificates
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, NoCustomerCa, OtherCa, reason
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.settings.hints import SET_CUSTOMER_CA
+from hsmctl.base.settings.hints import CA_ON_HOSTS, SET_CUSTOMER_CA
 from hsmctl.cluster.io.certificate_rules import in_issuing_order
 from hsmctl.connection import Connection
 
@@ -71,7 +71,7 @@ class CustomerCas:
             return in_issuing_order(read_certificates(ca_file))
         except OSError as error:
             raise Conflict(
-                f"customer CA {ca_file}", reason(error), "check --ca, or customer_ca in the context"
+                f"customer CA {ca_file}", reason(error), f"check --ca, or customer_ca in the context; {CA_ON_HOSTS}"
             ) from error
 
 

@@ -408,8 +408,9 @@ class CliConsole:
 
     def _check_user(self, login: Login, role: Role, factor: SigningKey | None) -> None:
         """Refuse a login that `user list` shows would fail, before a password attempt is spent on it."""
-        user = find(self.users(), login.user)
-        check_may_log_in(user, role)
+        users = self.users()
+        user = find(users, login.user)
+        check_may_log_in(user, role, users)
         if user.mfa and factor is None:
             raise MfaRequired(f"user {user.name}", "it uses MFA", "this command needs a user without MFA")
 

@@ -25,7 +25,7 @@ from hsmctl.base.errors import Conflict, NotFound, UsageError
 from hsmctl.base.findings import FindingLevel
 from hsmctl.base.text_format import pluralize
 from hsmctl.base.typed_json import read_as, read_member
-from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role
+from hsmctl.host.rules.user import HsmUser, Role, acting_admin, as_admin
 
 OFF = 1
 """The quorum value of a service that needs no approvals. Every new cluster has it for all services."""
@@ -257,31 +257,18 @@ def check_enough_left(users: Sequence[HsmUser], values: QuorumValues, without: s
         )
 
 
-def acting_admin(users: Sequence[HsmUser]) -> str:
-    """Return the admin for a suggested command: the default one, unless only others can log in."""
-    admins = [user for user in users if user.role == Role.ADMIN and user.healthy]
-    admin = min(admins, key=lambda user: (user.name != ADMIN_NAME, bool(user.mfa)), default=None)
-    return admin.name if admin else ADMIN_NAME
-
-
 def with_repair_options(advice: str, users: Sequence[HsmUser], values: QuorumValues | None) -> str:
-    """Give each `user unlock` and `user repair` in the advice an admin who can log in, and a bundle under a quorum."""
-    admin = acting_admin(users)
+    """Give the advice an admin who can log in, and each `user unlock` and `user repair` a bundle under a quorum."""
 
-    def complete(command: Command) -> Command:
-        if command.verb not in ("user unlock", "user repair"):
-            return command
-        options = {}
-        if admin != ADMIN_NAME:
-            options["--admin"] = admin
-        if values and values.get(QuorumTopic.USER):
-            options["--bundle"] = f"approve-{command.arguments[0]}.json"
-        return command.with_changes(options=options)
+    def add_bundle(command: Command) -> Command:
+        if command.verb in ("user unlock", "user repair") and values and values.get(QuorumTopic.USER):
+            return command.with_changes(options={"--bundle": f"approve-{command.arguments[0]}.json"})
+        return command
 
-    return change_commands(advice, complete)
+    return change_commands(as_admin(advice, acting_admin(users)), add_bundle)
 
 
-def next_approver_step(users: Sequence[HsmUser]) -> Command:
+def next_approver_step(users: Sequence[HsmUser]) -> str:
     """Return the next step towards one more approver: register an admin, unlock or repair one, or create one."""
     admins = [user for user in users if user.role == Role.ADMIN]
     for admin in admins:
@@ -289,8 +276,9 @@ def next_approver_step(users: Sequence[HsmUser]) -> Command:
             return registration_command(admin.name)
     for admin in admins:
         if not admin.healthy:
-            return admin.troubles[0].repair(admin.name)
-    return Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": Role.ADMIN})
+            return as_admin(admin.troubles[0].repair(admin.name), acting_admin(users))
+    create = Command("user create", Blank("NAME"), cluster=SAME_CLUSTER, options={"--role": Role.ADMIN})
+    return as_admin(create, acting_admin(users))
 
 
 def registration_command(name: str) -> Command:

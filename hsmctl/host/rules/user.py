@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command
+from hsmctl.base.command import ADMIN_VERBS, SAME_CLUSTER, Blank, Command, change_commands, commands_in
 from hsmctl.base.errors import Conflict, Denied, NotFound, UsageError
 from hsmctl.base.marks import Mark
 
@@ -25,6 +25,7 @@ ENABLED = "enabled"
 
 ADMIN_NAME = "admin"
 """The only user who can enforce mTLS (user guide, cluster mtls set-enforcement)."""
+NO_ADMIN = "this needs an admin, and no admin can log in"
 APPLIANCE = "app_user"
 """The user of the CloudHSM service itself; it cannot be changed (user guide, HSM users)."""
 KMS_USER = "kmsuser"
@@ -223,8 +224,34 @@ def check_may_touch(name: str, *, key_store: str | None, fix: str = Command("kms
         raise Denied(f"user {name}", why, fix)
 
 
-def check_may_log_in(user: HsmUser, role: Role) -> None:
-    """Refuse a login that would fail and count as a failed attempt.
+def acting_admin(users: Sequence[HsmUser]) -> str | None:
+    """Return the admin for a suggested command, by preference the default one; None if none can log in on every HSM."""
+    admins = [user for user in users if user.role == Role.ADMIN]
+    if not admins:  # the cluster is not activated, or the roles were not read
+        return ADMIN_NAME
+    usable = [admin for admin in admins if admin.locked in ("false", UNKNOWN) and admin.coverage in (FULL, UNKNOWN)]
+    best = min(usable, key=lambda admin: (not admin.healthy, admin.name != ADMIN_NAME, bool(admin.mfa)), default=None)
+    return best.name if best else None
+
+
+def as_admin(advice: str, admin: str | None) -> str:
+    """Let the `acting_admin` run each change in the advice that needs an admin. If there is none, say that instead."""
+    if admin == ADMIN_NAME:
+        return advice
+    if admin is None:
+        verbs = {command.verb for command in commands_in(advice)}
+        if verbs.isdisjoint({*ADMIN_VERBS, "mtls enforce", "mtls release"}):
+            return advice
+        return f"{NO_ADMIN}; see what remains: " + _USER_LIST_COMMAND
+
+    def name_admin(command: Command) -> Command:
+        return command.with_changes(options={"--admin": admin}) if command.verb in ADMIN_VERBS else command
+
+    return change_commands(advice, name_admin)
+
+
+def check_may_log_in(user: HsmUser, role: Role, users: Sequence[HsmUser] = ()) -> None:
+    """Refuse a login that would fail and count as a failed attempt. The hint names an admin among `users`.
 
     Raises:
         Denied: the user is locked, or not the same on every HSM.
@@ -232,14 +259,11 @@ def check_may_log_in(user: HsmUser, role: Role) -> None:
     """
     if user.locked != "false":
         word = "locked" if user.locked == "true" else f"locked: {user.locked}"
-        raise Denied(
-            f"user {user.name}",
-            f"{word}; attempts left: unknown",
-            Command("user unlock", user.name, cluster=SAME_CLUSTER),
-        )
+        unlock = Command("user unlock", user.name, cluster=SAME_CLUSTER)
+        raise Denied(f"user {user.name}", f"{word}; attempts left: unknown", as_admin(unlock, acting_admin(users)))
     if user.coverage != FULL or user.role == INCONSISTENT:
         why = "it is inconsistent across HSMs, so a login may fail on some; attempts left: unknown"
-        raise Denied(f"user {user.name}", why, Command("user repair", user.name, cluster=SAME_CLUSTER))
+        raise Denied(f"user {user.name}", why, as_admin(UserDefect.COVERAGE.repair(user.name), acting_admin(users)))
     if user.role != role:
         raise Conflict(f"user {user.name}", f"its role is {user.role}, not {role}", _USER_LIST_COMMAND)
 

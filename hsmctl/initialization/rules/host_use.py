@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address, ip_network
 
 from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.change.rules.operation import Operation, OperationState
@@ -156,4 +157,18 @@ def addresses_must_be_of_cluster(use: OtherUse, cluster: Cluster, others: Sequen
     """
     if cluster.state is not ClusterState.ACTIVE or cluster.hsms or cluster.source_backup_id or use.cluster_ids:
         return False
-    return all(other.hsms and hsm_addresses(other).isdisjoint(use.addresses) for other in others)
+    return _cannot_be_of(others, use.addresses)
+
+
+def are_abandoned(addresses: Sequence[str], ranges: Sequence[str], others: Sequence[Cluster]) -> bool:
+    """Return whether the addresses lie in these ranges of a deleted cluster, and no other cluster can be meant."""
+    try:
+        are_inside = all(any(ip_address(address) in ip_network(cidr) for cidr in ranges) for address in addresses)
+    except ValueError:  # a host name
+        return False
+    return are_inside and _cannot_be_of(others, addresses)
+
+
+def _cannot_be_of(clusters: Sequence[Cluster], addresses: Sequence[str]) -> bool:
+    """A parked cluster may have had any address."""
+    return all(cluster.hsms and hsm_addresses(cluster).isdisjoint(addresses) for cluster in clusters)

@@ -25,10 +25,11 @@ from hsmctl.change.rules.plan import Precondition, Step
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.change.rules.step_secret import PROMPT_SECONDS, StepSecret
 from hsmctl.cluster.approvals import ApprovalRequest, Approvals, fingerprint, registered_keys
+from hsmctl.cluster.lockout import Lockouts
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, with_repair_options
-from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, check_may_log_in, find
+from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, acting_admin, check_may_log_in, find
 from hsmctl.password.passwords import Passwords
 from hsmctl.token.login import Login
 from hsmctl.token.rules.pkcs11_uri import SCHEME
@@ -172,7 +173,9 @@ class Admins(Service):
             check_may_log_in(user, role)
         except (Conflict, Denied) as error:
             fix = error.hint
-            if isinstance(error, Denied):  # the fix is an unlock or a repair, by somebody else
+            if acting_admin(users) is None:
+                fix = str(self.use(Lockouts).fix(self.account.cluster(access.cluster_id), users))
+            elif isinstance(error, Denied):  # the fix is an unlock or a repair, by somebody else
                 with self.connection.console.open(access.cluster_id, access.host) as console:
                     quorum_values, _tokens = console.quorum()
                 fix = with_repair_options(fix, users, quorum_values)

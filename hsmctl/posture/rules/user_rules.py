@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from hsmctl.base.command import SAME_CLUSTER, Blank, Command, join_text
+from hsmctl.base.command import ADMIN_VERBS, SAME_CLUSTER, Blank, Command, join_text
 from hsmctl.base.evidence import Ok
 from hsmctl.base.findings import RuleSeverity
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER, PASSWORD_SOURCE
@@ -16,20 +16,29 @@ from hsmctl.host.rules.client_check import certificate_command
 from hsmctl.host.rules.mtls import MtlsEnforcement
 from hsmctl.host.rules.quorum import (
     QuorumTopic,
-    acting_admin,
     approvers,
     inconsistent_services,
     largest_quorum_value,
     registration_command,
 )
-from hsmctl.host.rules.user import ADMIN_NAME, ENABLED, FULL, KMS_USER, HsmUser, Role, UserDefect
+from hsmctl.host.rules.user import (
+    ADMIN_NAME,
+    ENABLED,
+    FULL,
+    KMS_USER,
+    HsmUser,
+    Role,
+    UserDefect,
+    acting_admin,
+    as_admin,
+)
 from hsmctl.posture.rules.facts import ClusterFacts
 from hsmctl.posture.rules.observation import PostureFinding, broken, kept, kept_if_empty, not_applicable, unknown
 from hsmctl.posture.rules.rule import cluster_rule
 from hsmctl.status.rules.problem import StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
-from hsmctl.sync.rules.evidence.user_findings import kms_user_repair
+from hsmctl.sync.rules.evidence.user_findings import advice_without_admin, kms_user_repair
 from hsmctl.token.rules.hsm_types import type_named
 
 _REQUIRED_QUORUMS = {QuorumTopic.QUORUM: "changes to quorum values", QuorumTopic.USER: "user changes"}
@@ -67,22 +76,26 @@ def _usable_users(users: Sequence[HsmUser]) -> list[HsmUser]:
     return [user for user in users if user.locked == "false" and user.coverage == FULL]
 
 
-def _with_admin_options(command: Command, report: CoverageReport, facts: ClusterFacts, bundle: str) -> Command:
+def _with_admin_options(
+    command: Command, report: CoverageReport, facts: ClusterFacts, bundle: str, caution: str = ""
+) -> str:
     """Return the command with the options that an admin needs to run it on this cluster.
 
     These are `--bundle`, unless `bundle` is empty, and the admin's MFA key, unless the configuration names it.
     """
     evidence = report.evidence
     options = {"--bundle": bundle}
-    admin = ADMIN_NAME
-    if command.verb in ("user unlock", "user create"):
-        admin = acting_admin(evidence.users or ())
+    admin = acting_admin(evidence.users or ())
+    if admin is None:
+        return as_admin(command, None)
+    if command.verb not in ADMIN_VERBS:
+        admin = ADMIN_NAME
     if admin != ADMIN_NAME:
         options = {"--admin": admin, **options}
     has_mfa = any(user.name == admin and user.mfa for user in evidence.users or ())
     if has_mfa and admin not in facts.admins_with_key:
         options = {"--admin-key": Blank("MFA_KEY"), **options}
-    return command.with_changes(cluster=evidence.cluster_id, options=options)
+    return command.with_changes(cluster=evidence.cluster_id, options=options) + caution
 
 
 def _bundle(report: CoverageReport, topic: QuorumTopic, change_name: str) -> str:
@@ -131,7 +144,7 @@ def _enrol_mfa_command(user: HsmUser, report: CoverageReport, facts: ClusterFact
         "user mfa enrol", user.name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE"), "--save": True}
     )
     caution = f"  # {user.name} can then log in only with this key"
-    return _with_admin_options(command, report, facts, _user_bundle(report, f"mfa-{user.name}")) + caution
+    return _with_admin_options(command, report, facts, _user_bundle(report, f"mfa-{user.name}"), caution)
 
 
 @cluster_rule(
@@ -169,7 +182,7 @@ def _quorum_step(topic: QuorumTopic, report: CoverageReport, facts: ClusterFacts
     bundle = ""
     if topic is not QuorumTopic.QUORUM:  # the quorum of `quorum` is on by then
         bundle = f"approve-quorum-{topic}.json"
-    return _with_admin_options(command, report, facts, bundle) + "  # no admin can then make such a change alone"
+    return _with_admin_options(command, report, facts, bundle, "  # no admin can then make such a change alone")
 
 
 @cluster_rule(
@@ -258,7 +271,7 @@ def check_locked_users(report: CoverageReport, facts: ClusterFacts) -> Iterator[
                 says = sentence_by_user.get(user.name, says)
             bundle = _later_user_bundle(report, f"unlock-{user.name}")
             fix = _with_admin_options(_unlock_command(user, facts), report, facts, bundle)
-            findings.append(broken(says, user.name, fix))
+            findings.append(broken(says, user.name, advice_without_admin(report.findings).get(user.name, fix)))
     unreported_names = (user.name for user in report.evidence.users if user.locked == "unknown")
     findings += (unknown(f"the HSMs do not report whether {name} is locked", name) for name in unreported_names)
     users_in_use = [user for user in report.evidence.users if not user.is_retired]
@@ -319,6 +332,8 @@ def _mtls_steps(report: CoverageReport, facts: ClusterFacts) -> str:
         commands.append(_with_admin_options(register, report, facts, _bundle(report, QuorumTopic.CLUSTER, "anchor")))
         commands += map(certificate_command, facts.client_hosts)
     enforce = Command("mtls enforce", cluster=SAME_CLUSTER)
+    if acting_admin(report.evidence.users or ()) is None:
+        return as_admin(enforce, None)
     commands.append(_with_admin_options(enforce, report, facts, _bundle(report, QuorumTopic.CLUSTER, "mtls")))
     return join_text(" && ", commands) + "  # hosts without a certificate, and KMS, can then no longer connect"
 

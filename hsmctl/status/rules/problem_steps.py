@@ -13,9 +13,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from hsmctl.base.command import join_text
+from hsmctl.base.command import commands_in, join_text
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.host.rules.user import ADMIN_NAME, as_admin
 from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.advice.next_steps import (
@@ -43,7 +44,8 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
     The findings of sync checks are passed to `with_next_steps` together, which returns them in the same order.
     """
     situation = facts.situation
-    problems = [_with_password_step(problem, facts) for problem in problems]
+    admin = _acting_admin(problems)
+    problems = [_with_admin(_with_password_step(problem, facts), admin) for problem in problems]
     findings = iter(with_next_steps([problem.sync_finding for problem in problems if problem.sync_finding], situation))
     advised_problems: list[Problem] = []
     for problem in problems:
@@ -59,6 +61,35 @@ def add_steps(problems: Sequence[Problem], facts: Facts) -> list[Problem]:
         _with_steps(problem, (hold_step(situation, key_steps),)) if problem.cause is Cause.HELD else problem
         for problem in advised_problems
     ]
+
+
+def _acting_admin(problems: Sequence[Problem]) -> str | None:
+    """Return the admin whom the last listing of users has chosen to repair the default one; None if none could."""
+    for problem in problems:
+        finding = problem.sync_finding
+        if finding and finding.troubles and finding.name == ADMIN_NAME and finding.steps:
+            commands = commands_in(finding.steps[0].command)
+            return str(commands[0].options.get("--admin", ADMIN_NAME)) if commands else None
+    return ADMIN_NAME
+
+
+def _with_admin(problem: Problem, admin: str | None) -> Problem:
+    """Name that admin in a remedy that was made without a listing of users."""
+    remedy = problem.remedy
+    if admin == ADMIN_NAME:
+        return problem
+
+    def name_admin(fix: Fix) -> Fix:
+        if admin is None and (advice := as_admin(str(fix), None)) != str(fix):
+            return Fix(says=advice)
+        return replace(fix, says=as_admin(fix.says, admin), command=as_admin(fix.command, admin))
+
+    steps = tuple(replace(step, command=as_admin(step.command, admin)) for step in remedy.steps)
+    if steps != remedy.steps:
+        remedy = replace(remedy, steps=steps, repair=checklist_of_steps(steps))
+    return replace(
+        problem, remedy=replace(remedy, fix=name_admin(remedy.fix), suggestion=name_admin(remedy.suggestion))
+    )
 
 
 def _with_password_step(problem: Problem, facts: Facts) -> Problem:

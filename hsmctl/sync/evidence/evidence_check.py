@@ -39,6 +39,7 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.host_problems import HostProblems
 from hsmctl.cluster.hsm_failures import HsmFailures
 from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.lockout import Lockouts
 from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.audit_log import WRITES
 from hsmctl.cluster.rules.client_addresses import address_problems
@@ -57,7 +58,7 @@ from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.user import Role, UserDefect, with_retired
+from hsmctl.host.rules.user import Role, UserDefect, acting_admin, with_retired
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
@@ -105,6 +106,7 @@ from hsmctl.sync.rules.evidence.planned_gaps import allow_for_change, allow_for_
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
 from hsmctl.sync.rules.evidence.refused_listings import with_unavailable_keys
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, logged_sighting
+from hsmctl.sync.rules.evidence.user_findings import with_lockout
 from hsmctl.sync.rules.listing.key_count import keeps_changing
 from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing, count_still_connected
 from hsmctl.sync.rules.removing.surplus import departed_surpluses, loss_findings, open_surpluses
@@ -324,7 +326,7 @@ class EvidenceChecks(Service):
         """
         now = self.clock.now()
         problems = open_problems(memory.observations, cluster, now)
-        report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
+        report = self._merge(cluster, report, problems, now, deadline)
         observation = observe_report(report, problems, now)
         observation = self._with_hosts(cluster, observation, report, memory, began, deadline)
         observation = self.use(PasswordProblems).complete(cluster.cluster_id, observation, problems)
@@ -338,8 +340,7 @@ class EvidenceChecks(Service):
         )
         if is_sync_check:
             if vanished := self.find_vanished(cluster, (*memory.observations, observation), deadline):
-                report = judge(report.evidence, vanished)
-                report = replace(report, findings=merge_with_earlier_checks(report.findings, problems, cluster, now))
+                report = self._merge(cluster, judge(report.evidence, vanished), problems, now, deadline)
             observation = as_sync_check(observation, report, problems)
         observation = observation.in_context(self.context.name, [entry.name for entry in self.context.clients])
         evidence = report.evidence
@@ -354,6 +355,21 @@ class EvidenceChecks(Service):
             roster_notes=self._roster_notes(cluster, memory, observation),
             unresolved=tuple(problem.finding for problem in still_open),
         )
+
+    def _merge(
+        self,
+        cluster: Cluster,
+        report: CoverageReport,
+        problems: Sequence[OpenProblem],
+        now: datetime,
+        deadline: float | None,
+    ) -> CoverageReport:
+        """Add to the findings what earlier checks knew and, if no admin can log in, what remains."""
+        findings = merge_with_earlier_checks(report.findings, problems, cluster, now)
+        users = report.evidence.users or ()
+        if acting_admin(users) is None:
+            findings = with_lockout(findings, users, self.use(Lockouts).fix(cluster, users, deadline))
+        return replace(report, findings=findings)
 
     def _with_hosts(
         self,

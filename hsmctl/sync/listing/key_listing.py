@@ -150,7 +150,7 @@ class KeyListings(Service):
                     left_out = left_out.with_unlisted(skip_reason)
                 continue
             try:
-                check_may_log_in(find(users, name), Role.CRYPTO_USER)
+                check_may_log_in(find(users, name), Role.CRYPTO_USER, users)
             except (Conflict, Denied) as error:
                 if name in owners:
                     left_out = left_out.with_error(name, error)

@@ -155,7 +155,7 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
         return _differing_key_steps(finding, situation)
     if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
         return _MissingKeyAdvice(finding, situation).steps()
-    if finding.troubles == (UserDefect.LOCKED,) and finding_steps:
+    if finding.troubles == (UserDefect.LOCKED,) and any(step.command for step in finding_steps):
         finding_steps = (
             *(step for step in finding_steps if step.title != _KEEP_LOCKED_TITLE),
             *_keep_locked_steps(finding.name, situation),

@@ -41,7 +41,7 @@ from hsmctl.sync.rules.evidence.count_findings import COUNTED, key_count_finding
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.key_findings import key_findings
 from hsmctl.sync.rules.evidence.key_location import KeyLocator
-from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings
+from hsmctl.sync.rules.evidence.user_findings import missed_clue, user_findings, with_admin_steps
 from hsmctl.token.rules.login_advice import reset_command
 
 _FEWEST_APPROVERS = 3
@@ -66,10 +66,11 @@ def cluster_findings(evidence: ClusterEvidence, key_counts: CountHistory) -> Ite
     yield from _missing_count_findings(evidence)
     if user_counts := user_count_finding(evidence):
         yield user_counts
-    yield from user_findings(evidence)
+    for_admins = list(user_findings(evidence))
     if evidence.users is not None and evidence.values:
-        yield from _quorum_findings(evidence, evidence.users, evidence.values)
-    yield from _mtls_findings(evidence)
+        for_admins += _quorum_findings(evidence, evidence.users, evidence.values)
+    for_admins += _mtls_findings(evidence)
+    yield from (with_admin_steps(finding, evidence.users or (), evidence.values) for finding in for_admins)
     yield from key_findings(evidence, locator)
     if unexplained_counts := key_count_finding(evidence, key_counts, locator):
         yield unexplained_counts

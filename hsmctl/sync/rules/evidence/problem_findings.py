@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, HsmState
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.text_format import list_names, short_label
+from hsmctl.host.rules.user import UserDefect
 from hsmctl.state.rules.dismissal_names import advised_name
 from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
@@ -159,7 +160,9 @@ def _merge_with_earlier(
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
     if same_user_troubles and only_listed and problem.standing is not ProblemStanding.HSM_GONE:
-        finding = replace(earlier, effect=finding.effect)
+        # The admin who can act may have changed. But only a check that logs in knows which role must be kept.
+        advised = earlier if UserDefect.ROLE in finding.troubles else finding
+        finding = replace(earlier, effect=finding.effect, repair=advised.repair, steps=advised.steps)
     since = finding.since or now
     is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
     if earlier.since and not is_of_older_key:

@@ -8,15 +8,17 @@ logins. Each finding carries this evidence as `Clue`s, and the commands that rep
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
-from hsmctl.cluster.rules.audit_log import SUCCESS, AuditEntry, MissedChange, find_missed_changes
+from hsmctl.base.fix import Fix
+from hsmctl.cluster.rules.audit_log import MissedChange, find_missed_changes
 from hsmctl.cluster.rules.count_gaps import FRESH, describe_counts
-from hsmctl.host.rules.quorum import with_repair_options
-from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, UserDefect
+from hsmctl.cluster.rules.lockout import LOGINS_UNTIL_LOCK, lock_times
+from hsmctl.host.rules.quorum import QuorumValues, with_repair_options
+from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, UserDefect, acting_admin
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     USER_METRIC,
     Certainty,
@@ -34,8 +36,6 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.count_history import CountHistory
 
-_LOGINS_UNTIL_LOCK = 5
-"""Failed logins that lock a user (user guide, cloudhsm_cli-login)."""
 _TROUBLE_PHRASES = {
     UserDefect.ROLE: "has different roles on the HSMs",
     UserDefect.COVERAGE: "is missing on at least one HSM",
@@ -59,6 +59,36 @@ def user_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
     missed_changes = find_missed_changes(evidence.whole_logs)
     for user in users_with_problems:
         yield _user_finding(user, evidence, [change for change in missed_changes if change.user.lower() == user.name])
+
+
+def with_admin_steps(finding: SyncFinding, users: Sequence[HsmUser], values: QuorumValues | None) -> SyncFinding:
+    """Return any finding with commands that one of these users can run, or with the step that says that none can."""
+    repair = with_repair_options(finding.repair, users, values)
+    if repair == finding.repair:
+        return finding
+    if acting_admin(users) is None:
+        return _with_only_step(finding, Fix(says=repair))
+    steps = (replace(step, command=with_repair_options(step.command, users, values)) for step in finding.steps)
+    return replace(finding, repair=repair, steps=tuple(steps))
+
+
+def with_lockout(findings: Sequence[SyncFinding], users: Sequence[HsmUser], fix: Fix) -> tuple[SyncFinding, ...]:
+    """Give one finding about a user, if possible an admin, the way back from a lock of all admins."""
+    admins = {user.name for user in users if user.role == Role.ADMIN}
+    about_users = (finding for finding in findings if finding.troubles)
+    first = min(about_users, key=lambda finding: finding.name not in admins, default=None)
+    return tuple(_with_only_step(finding, fix) if finding is first else finding for finding in findings)
+
+
+def advice_without_admin(findings: Sequence[SyncFinding]) -> dict[str, str]:
+    """Return by user the advice of a check that has found no admin who can log in."""
+    steps = {finding.name: finding.steps[0] for finding in findings if finding.troubles and finding.steps}
+    return {name: step.says for name, step in steps.items() if not step.command}
+
+
+def _with_only_step(finding: SyncFinding, fix: Fix) -> SyncFinding:
+    """The step is a sentence, because no command repairs this cluster without a person's decision."""
+    return replace(finding, repair="", steps=(NextStep(StepAction.REPAIR, "", str(fix)),))
 
 
 def explains_user_counts(evidence: ClusterEvidence) -> bool:
@@ -108,10 +138,7 @@ def _user_finding(user: HsmUser, evidence: ClusterEvidence, changes: Sequence[Mi
     )
     if troubles == (UserDefect.UNKNOWN,):
         return finding
-    steps = tuple(
-        replace(step, command=with_repair_options(step.command, evidence.users or (), evidence.values))
-        for step in _repair_steps(user, evidence)
-    )
+    steps = tuple(_repair_steps(user, evidence))
     return replace(
         finding, severity=SyncSeverity.DRIFT, repair=steps[0].command, effect=_effect(user, evidence), steps=steps
     )
@@ -158,13 +185,13 @@ def _locate_problem(
         return hsms, since, (Clue("The HSMs have different numbers of users", says, ClueSource.CLOUDWATCH), *clues)
     if {UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE}.isdisjoint(user.troubles):
         return (), since, clues
-    locks = _lock_times(user, evidence.whole_logs)
+    locks = lock_times(user.name, evidence.whole_logs)
     if not locks:
         return (), since, clues
     hsms = ()
     if UserDefect.LOCKED_SOMEWHERE in user.troubles and len(locks) < len(evidence.active):
         hsms = tuple(sorted(locks))
-    says = f"{some_hsms(sorted(locks))} logged {_LOGINS_UNTIL_LOCK} failed logins in a row."
+    says = f"{some_hsms(sorted(locks))} logged {LOGINS_UNTIL_LOCK} failed logins in a row."
     return hsms, min(locks.values()), (Clue("Logins failed", says, ClueSource.AUDIT_LOG), *clues)
 
 
@@ -197,22 +224,6 @@ def _holders(user: HsmUser, evidence: ClusterEvidence) -> tuple[str, ...]:
     if counts is None or evidence.at is None or evidence.at - counts.at > FRESH:
         return ()
     return tuple(hsm_id for hsm_id, gap in counts.gaps.items() if not gap)
-
-
-def _lock_times(user: HsmUser, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[str, datetime]:
-    """Return, by HSM, the time of the failed login that locked the user, unless a login or new password followed."""
-    locks = {}
-    for hsm_id, log in logs.items():
-        failures: list[datetime] = []
-        for entry in sorted(log, key=lambda logged: logged.sequence):
-            if entry.user.lower() == user.name and entry.opcode in ("CN_LOGIN", "CN_CHANGE_PSWD"):
-                if entry.code == SUCCESS:
-                    failures = []
-                elif len(failures) < _LOGINS_UNTIL_LOCK:
-                    failures.append(entry.at)
-        if len(failures) == _LOGINS_UNTIL_LOCK:
-            locks[hsm_id] = failures[-1]
-    return locks
 
 
 def kms_user_repair(cluster_id: str) -> Command:

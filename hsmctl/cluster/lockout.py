@@ -1,0 +1,69 @@
+"""Reads the backups and audit logs of a cluster on which no admin can log in. No login is tried."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+
+from hsmctl.aws.cluster import Backup, BackupState, Cluster
+from hsmctl.base.command import Blank, Command
+from hsmctl.base.evidence import Failed, Ok
+from hsmctl.base.fanout import fan_out
+from hsmctl.base.fix import Fix
+from hsmctl.base.time_limit import deadline_for_extras
+from hsmctl.cluster.backups import Backups
+from hsmctl.cluster.io.audit_log import AwsAuditLog
+from hsmctl.cluster.rules.audit_log import AuditEntry
+from hsmctl.cluster.rules.lockout import ONLY_RESTORE, lock_times, restore_fix
+from hsmctl.cluster.rules.log_search import LogSearch
+from hsmctl.cluster.rules.past_drills import without_failed_backups
+from hsmctl.connection import Service
+from hsmctl.host.rules.user import HsmUser, Role
+
+_LOG_PERIOD = timedelta(days=30)
+
+
+class Lockouts(Service):
+    """Finds the way back to an admin."""
+
+    def fix(self, cluster: Cluster, users: Sequence[HsmUser], deadline: float | None = None) -> Fix:
+        """Return what remains if these users have no `acting_admin`. What cannot be read in time is called unknown."""
+        admins = [user for user in users if user.role == Role.ADMIN]
+        if admin := next((admin for admin in admins if admin.locked != "true"), None):
+            locks = lock_times(admin.name, self._logs(cluster, [admin], deadline))
+            hsm_id = next((hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id in locks), Blank("HSM"))
+            says = f"no admin can log in on every HSM. Replace each HSM on which {admin.name} is locked or missing"
+            return Fix(says=says, command=Command("hsm replace", hsm_id, cluster=cluster.cluster_id))
+        until = deadline_for_extras(self.clock, deadline)
+        ((_, backups),) = fan_out([cluster.cluster_id], self._usable_backups, clock=self.clock, deadline=until)
+        if isinstance(backups, Failed):
+            says = f"{ONLY_RESTORE}. The backups could not be read ({backups.error})"
+            return Fix(says=says, command=Command("backup list", cluster=cluster.cluster_id))
+        logs = self._logs(cluster, admins, deadline)
+        # A backup can come from any HSM, and needs only one admin who is not locked.
+        first_locks = (min(lock_times(admin.name, logs).values(), default=None) for admin in admins)
+        return restore_fix(cluster, backups.value, max(filter(None, first_locks), default=None))
+
+    def _usable_backups(self, cluster_id: str) -> list[Backup]:
+        backups = without_failed_backups(self.account.backups(cluster_id), self.use(Backups).drills())
+        return [backup for backup in backups if backup.state is BackupState.READY]
+
+    def _logs(
+        self, cluster: Cluster, admins: Sequence[HsmUser], deadline: float | None
+    ) -> Mapping[str, Sequence[AuditEntry]]:
+        """Return by HSM the entries about the admins. A log that is cut short would date the lock too late."""
+        log = self.use(AwsAuditLog)
+        now = self.clock.now()
+        since = now - _LOG_PERIOD
+        search = LogSearch(any_of=tuple(admin.name for admin in admins))
+
+        def read(cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:
+            streams = log.streams(cluster_id, since)
+            readings = {stream: log.entries(cluster_id, stream, since, now, search=search) for stream in streams}
+            if any(reading.cut_at for reading in readings.values()):
+                return {}
+            return {stream: reading.entries for stream, reading in readings.items()}
+
+        until = deadline_for_extras(self.clock, deadline)
+        ((_, logs),) = fan_out([cluster.cluster_id], read, clock=self.clock, deadline=until)
+        return logs.value if isinstance(logs, Ok) else {}
