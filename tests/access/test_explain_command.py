@@ -40,3 +40,21 @@ def test_a_next_step_is_a_command_there_is(step: str) -> None:
         found = root.commands.get(noun) or root.get_command(None, noun)  # type: ignore[arg-type]
         assert isinstance(found, Noun)
         assert verb in found.list_commands(None)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_missing_key"),
+    [
+        ("key not found", True),
+        ("Key with label 'orders-kek' was not found", True),
+        ("The private key could not be found", True),
+        ("pkcs11.exceptions.NoSuchKey: No key matching", True),
+        ("Failed to find private key", True),
+        ("Alias <release> does not exist", True),
+        ("key file not found", False),
+        ("could not find key file", False),
+        ("monkey not found", False),
+    ],
+)
+def test_the_words_of_an_application_for_a_missing_key(text, is_missing_key):
+    assert ("one HSM probably lacks the key" in hsmctl(World(), "explain", text).out) == is_missing_key

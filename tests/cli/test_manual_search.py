@@ -11,10 +11,12 @@ pytestmark = pytest.mark.extended
 
 TASKS = {
     "users: Unlock a user": ["locked", "locked out", "user locked out", "wrong password"],
-    "users: Manage an application's password": ["leaked password"],
+    "incidents: A password has leaked": ["leaked password"],
+    "incidents: The region is lost": ["region down"],
+    "incidents: Signing fails now and then": ["key not found", "signing sometimes fails"],
     "hardening: An admin forgot the password": ["forgotten admin password"],
     "hardening: A key file is lost": ["lost mfa"],
-    "recovery: Restore in another region": ["another region", "region down"],
+    "recovery: Restore in another region": ["another region"],
     "recovery: Get a deleted or lost key back": ["I accidentally deleted a key", "recover key"],
     "recovery: Capacity": ["cluster full"],
     "troubleshooting: Debug output and crash reports": ["debug", "verbose", "crashed"],
@@ -97,3 +99,12 @@ def test_words_that_share_no_section_still_find_something():
 @pytest.mark.parametrize("typed", ["aargh", "aargh user", "how do I"])
 def test_words_that_the_manual_lacks_are_a_usage_error(typed):
     assert hsmctl(World(), "help", *typed.split()).code == ExitCode.USAGE
+
+
+@pytest.mark.parametrize(("typed", "step"), [("CKR_PIN_LOCKED", "user unlock"), ("key not found", "next: do not create")])
+def test_an_error_is_explained(typed, step):
+    assert step in helped(typed)
+
+
+def test_a_number_is_not_taken_for_an_error_of_pkcs11():
+    assert "CKR_" not in helped("6").splitlines()[0]

@@ -111,7 +111,7 @@ def follow(scene, said):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("fault", [lacks_key, is_dead, is_degraded])
+@pytest.mark.parametrize("fault", [lacks_key, is_dead])
 def test_the_printed_steps_finish_the_repair(scene, fault):
     add_elsewhere(scene)
     removal = follow(scene, repair_plan(scene, fault))
@@ -139,3 +139,9 @@ def test_a_repair_names_the_hsm_that_has_joined_since_the_fault_was_seen(scene):
     repair_plan(scene, lacks_key)
     scene.run("sync check orders")
     assert "the repair buys no HSM, because" in repair_plan(scene, add_elsewhere)
+
+
+@pytest.mark.extended
+def test_a_repair_names_the_spare_beside_a_degraded_hsm(scene):
+    add_elsewhere(scene)
+    assert "the repair buys no HSM, because" in repair_plan(scene, is_degraded)

@@ -37,7 +37,7 @@ class Day:
         self.hsm_ids = data("hsm list", "[].hsm_id")
         self.first_password = self.stored_password(USER)
         hsmctl("key generate RSA --label release --for sign")
-        Path("release.pub").write_text(hsmctl("key public release").out)
+        hsmctl("key export release --out release.pub")
         Path("message").write_text("release 1.0")
         hsmctl("lab fault inject backup-taken")
 
