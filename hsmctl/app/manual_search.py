@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from hsmctl.base.manual_pages import DEVELOPER_PAGES, anchor, manual_text, page_names
 
 _MOST_MATCHES = 8
-_NOT_SEARCHED = ("commands", *DEVELOPER_PAGES)
-"""Pages to skip: `commands` has only names, and the others are not for operators."""
+_NOT_SEARCHED = ("commands", "index", *DEVELOPER_PAGES)
+"""Pages to skip: `commands` and `index` have only names, and the others are not for operators."""
 _BACKGROUND = ("figures", "lab", "upgrading", "ui")
 """Pages that repeat the subjects of the tasks, and so come after them."""
 _SYNONYMS = (

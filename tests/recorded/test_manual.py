@@ -23,7 +23,7 @@ from support.shown_output import (
 )
 
 import hsmctl
-from hsmctl.app.commands.help import _CHAPTERS
+from hsmctl.app.commands.help import CHAPTERS
 from hsmctl.app.root import root
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.manual_pages import SECTIONS, anchor, manual_text
@@ -114,8 +114,13 @@ def test_the_source_names_releases_and_no_commits() -> None:
     assert not [commit for commit in RELEASED_COMMITS if any(commit in source for source in sources)]
 
 
+@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"index"}))
+def test_the_index_says_what_each_page_is_for(name: str) -> None:
+    assert f"({name}.md): {PAGES[name].splitlines()[2]}" in PAGES["index"], "run scripts/manual"
+
+
 def test_help_lists_every_page() -> None:
-    listed = [name for names in _CHAPTERS.values() for name in names]
+    listed = [name for names in CHAPTERS.values() for name in names]
     assert sorted(listed) == sorted(PAGES)
 
 

@@ -29,7 +29,7 @@ from hsmctl.cli.view import Page, View
 from hsmctl.host.rules.error_explanation import Explanation, explain
 
 SCHEMAS = MANUAL.parent / "schemas"
-_CHAPTERS = {
+CHAPTERS = {
     "Get started": ("connect", "installation", "lab", "first-cluster", "acceptance", "ui"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting", "incidents"),
     "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
@@ -37,7 +37,7 @@ _CHAPTERS = {
     "Security": ("permissions", "passwords", "hardening", "posture", "security"),
     "Larger setups": ("several-clusters", "team", "terraform"),
     "Applications": ("integrations", "kms"),
-    "Reference": ("glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
+    "Reference": ("index", "glossary", "commands", "configuration", "output", "limits", "figures", "upgrading"),
     "Development": DEVELOPER_PAGES,
 }
 """The order in which pages are listed."""
@@ -162,7 +162,7 @@ def _help_of_command(words: Sequence[str]) -> str:
 def _topic_lines(topics: tuple[HelpTopic, ...], page: Page) -> Iterator[str]:
     summaries = {topic.topic: re.sub(r"[`*]", "", topic.says) for topic in topics}
     indent = max(map(len, summaries)) + 4
-    for chapter, names in _CHAPTERS.items():
+    for chapter, names in CHAPTERS.items():
         yield f"{chapter}:"
         for name in names:
             yield from wrap_words(f"  {name}", summaries[name].split(), page.width or sys.maxsize, indent)
