@@ -11,7 +11,8 @@ pytestmark = pytest.mark.extended
 
 TASKS = {
     "users: Unlock a user": ["locked", "locked out", "user locked out", "wrong password"],
-    "incidents: A password has leaked": ["leaked password"],
+    "incidents: A password has leaked": ["leaked password", "password leaked revoke access"],
+    "clusters: Add, remove and replace HSMs": ["hsm overloaded"],
     "incidents: The region is lost": ["region down"],
     "incidents: Signing fails now and then": ["key not found", "signing sometimes fails"],
     "hardening: An admin forgot the password": ["forgotten admin password"],

@@ -277,3 +277,10 @@ def test_a_new_password_replaces_the_stored_one_which_a_clone_may_need(world):
     assert stored.read_text() != old
     assert stored.read_text().strip() in world.tried
     assert [copy.read_text() for copy in world.folder.glob("kmsuser.*")] == [old]
+
+
+def test_a_key_store_of_a_deleted_cluster_is_not_told_to_connect(world):
+    world.run("kms store create orders")
+    assert "kms store connect" in world.run("kms store show orders").out
+    world.plane.held.clear()
+    assert "kms store connect" not in world.run("kms store show orders", 1).out

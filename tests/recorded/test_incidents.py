@@ -152,8 +152,8 @@ def add_context_in_other_region(lab):
     settings = lab.config.read_text()
     other = re.sub(r"(?m)^(source|subnets) = .*\n", "", settings[settings.index("[context.prod]") :])
     lab.config.write_text(settings + other.replace("context.prod", "context.dr"))
-    subnet_ids = ",".join(subnet["Subnet"]["SubnetId"] for subnet in subnets)
-    hsmctl(f"-c dr config set region {OTHER_REGION} subnets {subnet_ids}")
+    by_zone = " ".join("subnets.{AvailabilityZone} {SubnetId}".format(**subnet["Subnet"]) for subnet in subnets)
+    hsmctl(f"-c dr config set region {OTHER_REGION} {by_zone}")
     for path in lab.installation("app1").etc.glob("*.cfg"):
         path.write_text('{"clusters": []}')
 
@@ -199,7 +199,7 @@ def test_a_colleague_leaves():
         page.follow()
         rotation = day.section("5. Change the password", "users")
         rotation.replacements["change-password"] = "change-password --bundle rotation.json"
-        rotation.follow()
+        rotation.run("change-password")
         day.section("Replace the clients' CA", "hardening").follow()
 
         assert "bob" not in day.users()
@@ -216,7 +216,9 @@ def test_the_customer_ca_is_lost():
         (day.lab.installation("app2").etc / "customerCA.crt").unlink()
         assert day.sign(host="app2").returncode != 0
         shutil.copy(day.lab.installation("app1").etc / "customerCA.crt", ".")
-        day.section("The customer CA's certificate or key is lost").follow()
+        page = day.section("The customer CA's certificate or key is lost")
+        page.replacements["HOST"] = "app2"
+        page.follow()
         day.assert_signs(host="app2")
 
 
@@ -227,7 +229,8 @@ def test_a_laptop_dies_during_a_change():
         wait_until(lambda: {hsm["State"] for hsm in day.cluster()["Hsms"]} == {"ACTIVE"})
         page = day.section("A laptop dies during a change")
         page.replacements["HSM"] = old["HsmId"]
-        page.follow(until="hsm replace")
+        page.run("timeline")
+        page.run("status", 1)  # app1 lacks the new address
         plan = page.run("hsm replace")
         page.type(printed("sync check", plan))
         page.type(printed("hsm remove", plan))

@@ -7,7 +7,7 @@ printed as text or JSON, and chooses the exit code.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 import click
@@ -24,7 +24,7 @@ from hsmctl.cli.time_limit import time_limited
 from hsmctl.cli.verb import verb
 from hsmctl.cli.view import Page, View
 from hsmctl.kms.commands.options import ca_option, client_option, store_argument
-from hsmctl.kms.rules.store import FAILED, cause, next_command
+from hsmctl.kms.rules.store import FAILED, cause, next_command, store_command
 from hsmctl.kms.store_checks import StoreChecks
 
 
@@ -122,9 +122,12 @@ def show(session: Session, store: str | None, client: str | None) -> int:
     key_store = checks.find(store)
     rows = tuple(map(_requirement_row, checks.check_existing_store(key_store, client)))
     code = ExitCode.NO if key_store.state == FAILED else _exit_code(rows)
+    store_row = _store_row(key_store)
+    if store_row.next and checks.cluster(key_store) is None:
+        store_row = replace(store_row, next=store_command("repair", key_store))  # it names the backup to restore
     return session.show(
         SHOW,
-        KeyStoreShown(store=_store_row(key_store), requirements=rows),
+        KeyStoreShown(store=store_row, requirements=rows),
         region=session.connection.account.region,
         code=code,
     )
