@@ -96,6 +96,8 @@ def test_restore(trial: Trial) -> None:
     """Without a configuration file of its own, `backup drill` buys two HSMs."""
     has_own_file = trial.findings.decisive("cli-config").verdict is Verdict.CONFIRMED
     trial.require_room(hsms=1 if has_own_file else 2, clusters=1)
+    if not has_own_file:  # a second cluster can be added only beside one that has its id
+        trial.host.configure_cli(f"--cluster-id {trial.cluster_id} --region {trial.account.region}")
     trial.change(f"backup drill --client {CLIENT}")
     trial.wait_until("the temporary cluster is deleted", lambda: len(trial.watch.look()) == 1)
 
