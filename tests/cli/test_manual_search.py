@@ -102,7 +102,9 @@ def test_words_that_the_manual_lacks_are_a_usage_error(typed):
     assert hsmctl(World(), "help", *typed.split()).code == ExitCode.USAGE
 
 
-@pytest.mark.parametrize(("typed", "step"), [("CKR_PIN_LOCKED", "user unlock"), ("key not found", "next: do not create")])
+@pytest.mark.parametrize(
+    ("typed", "step"), [("CKR_PIN_LOCKED", "user unlock"), ("key not found", "next: do not create")]
+)
 def test_an_error_is_explained(typed, step):
     assert step in helped(typed)
 

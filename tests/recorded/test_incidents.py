@@ -48,11 +48,20 @@ class Day:
         return page
 
     def newest_backup(self):
-        wait_until(lambda: {backup["BackupState"] for backup in self._backups()} == {"READY"})
-        return max(self._backups(), key=lambda backup: backup["CreateTimestamp"])["BackupId"]
+        wait_until(lambda: {backup["BackupState"] for backup in self.backups()} == {"READY"})
+        return max(self.backups(), key=lambda backup: backup["CreateTimestamp"])["BackupId"]
 
-    def _backups(self):
-        return self.cloudhsm.describe_backups()["Backups"]
+    def backups(self):
+        return self.cloudhsm.describe_backups(Filters={"states": ["CREATE_IN_PROGRESS", "READY"]})["Backups"]
+
+    def delete_hsms(self):
+        for hsm_id in self.hsm_ids:
+            self.cloudhsm.delete_hsm(ClusterId=self.cluster_id, HsmId=hsm_id)
+        wait_until(lambda: not self.cluster()["Hsms"])
+
+    def delete_cluster(self):
+        self.cloudhsm.delete_cluster(ClusterId=self.cluster_id)
+        wait_until(lambda: self.cluster()["State"] == "DELETED")
 
     def cluster(self):
         return self.cloudhsm.describe_clusters(Filters={"clusterIds": [self.cluster_id]})["Clusters"][0]
@@ -68,7 +77,9 @@ class Day:
     def sign(self, password="", host="app1"):
         key = "--key-filter attr.label=release attr.class=private-key"
         words = f"crypto sign rsa-pkcs {key} --hash-function sha256 --data-path message"
-        return self.cli(words, host, CLOUDHSM_ROLE="crypto-user", CLOUDHSM_PIN=f"{USER}:{password or self.first_password}")
+        return self.cli(
+            words, host, CLOUDHSM_ROLE="crypto-user", CLOUDHSM_PIN=f"{USER}:{password or self.first_password}"
+        )
 
     def assert_signs(self, password="", host="app1"):
         answer = self.sign(password, host)
@@ -113,12 +124,9 @@ def test_signing_fails_now_and_then():
 @pytest.mark.parametrize("deleted", ["HSMs", "cluster"])
 def test_the_cluster_or_all_its_hsms_were_deleted(deleted):
     with day_on() as day:
-        for hsm_id in day.hsm_ids:
-            day.cloudhsm.delete_hsm(ClusterId=day.cluster_id, HsmId=hsm_id)
-        wait_until(lambda: not day.cluster()["Hsms"])
+        day.delete_hsms()
         if deleted == "cluster":
-            day.cloudhsm.delete_cluster(ClusterId=day.cluster_id)
-            wait_until(lambda: day.cluster()["State"] == "DELETED")
+            day.delete_cluster()
         assert day.sign().returncode != 0
         page = day.section("The cluster or all its HSMs were deleted")
         page.replacements["BACKUP"] = day.newest_backup()
@@ -130,32 +138,25 @@ def test_the_cluster_or_all_its_hsms_were_deleted(deleted):
 
 
 def test_the_region_is_lost():
+    """The lab has HSMs in one region only. So that one survives, with nothing but a copy that comes from the other."""
     with day_on() as day:
         hsmctl(f"backup copy {day.newest_backup()} --to {OTHER_REGION}")
-        add_context_in_other_region(day.lab)
-        hsmctl(f"lab fault inject region-down --region {day.lab.settings['region']}")
+        far_copy = data(f"--region {OTHER_REGION} backup list", "[0].backup_id")
+        day.delete_hsms()
+        day.delete_cluster()
+        day.newest_backup()
+        for backup in day.backups():
+            day.cloudhsm.delete_backup(BackupId=backup["BackupId"])
+        other_region = boto3.Session().client("cloudhsmv2", OTHER_REGION)
+        other_region.copy_backup_to_region(BackupId=far_copy, DestinationRegion=day.lab.settings["region"])
+        hsmctl(f"lab fault inject region-down --region {OTHER_REGION}")
+        for path in day.lab.installation("app1").etc.glob("*.cfg"):
+            path.write_text('{"clusters": []}')
         page = day.section("The region is lost")
-        page.replacements["BACKUP"] = re.search(r"backup-\w+", page.run("backup list").out)[0]
+        page.replacements |= {"-c dr": "-c prod", "BACKUP": day.newest_backup()}
+        assert day.newest_backup() in page.run("backup list").out
         page.follow()
         day.assert_signs()
-
-
-def add_context_in_other_region(lab):
-    """Its host is app1, newly installed."""
-    ec2 = boto3.Session().client("ec2", OTHER_REGION)
-    network = data("hsm list", "[0].address").rsplit(".", 2)[0]
-    vpc_id = ec2.create_vpc(CidrBlock=f"{network}.0.0/16")["Vpc"]["VpcId"]
-    subnets = [
-        ec2.create_subnet(VpcId=vpc_id, CidrBlock=f"{network}.{number}.0/24", AvailabilityZone=OTHER_REGION + zone)
-        for number, zone in ((201, "a"), (202, "b"))
-    ]
-    settings = lab.config.read_text()
-    other = re.sub(r"(?m)^(source|subnets) = .*\n", "", settings[settings.index("[context.prod]") :])
-    lab.config.write_text(settings + other.replace("context.prod", "context.dr"))
-    by_zone = " ".join("subnets.{AvailabilityZone} {SubnetId}".format(**subnet["Subnet"]) for subnet in subnets)
-    hsmctl(f"-c dr config set region {OTHER_REGION} {by_zone}")
-    for path in lab.installation("app1").etc.glob("*.cfg"):
-        path.write_text('{"clusters": []}')
 
 
 def test_the_only_admin_is_locked():

@@ -182,7 +182,7 @@ def _retention_cell(row: BackupRow) -> str:
 def _list_lines(rows: tuple[BackupRow, ...], page: Page) -> list[str]:
     columns: tuple[Column[BackupRow], ...] = (
         Column(title="", cell=lambda row: BackupState(row.state).mark.glyph),
-        Column(title="BACKUP", cell=lambda row: row.backup_id, shrinks=True),
+        Column(title="BACKUP", cell=lambda row: row.backup_id),  # a restore needs the whole id
         Column(title="STATE", cell=lambda row: row.state.upper()),
         Column(title="AGE", cell=lambda row: age(page.now, row.created), right=True),
         Column(title="CLUSTER", cell=lambda row: _cluster_cell(row, page), shrinks=True),
