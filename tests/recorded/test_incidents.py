@@ -150,8 +150,6 @@ def test_the_region_is_lost():
         other_region = boto3.Session().client("cloudhsmv2", OTHER_REGION)
         other_region.copy_backup_to_region(BackupId=far_copy, DestinationRegion=day.lab.settings["region"])
         hsmctl(f"lab fault inject region-down --region {OTHER_REGION}")
-        for path in day.lab.installation("app1").etc.glob("*.cfg"):
-            path.write_text('{"clusters": []}')
         page = day.section("The region is lost")
         page.replacements |= {"-c dr": "-c prod", "BACKUP": day.newest_backup()}
         assert day.newest_backup() in page.run("backup list").out
