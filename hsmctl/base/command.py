@@ -354,8 +354,11 @@ def join_text(separator: str, texts: Iterable[str]) -> str:
 def advice_lines(label: str, text: str) -> list[str]:
     """Format advice behind a label such as `hint: `. A command ends its line, so that it can be pasted alone.
 
-    For example, "COMMAND, then wait" gives the lines "COMMAND" and "then wait", the second one indented.
+    For example, "COMMAND, then wait" gives the lines "COMMAND" and "then wait", the second one indented. Empty
+    advice gives no line.
     """
+    if not text:
+        return []
     lines = [label]
     has_command = False
     for part in parts_of(text):

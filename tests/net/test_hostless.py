@@ -1,5 +1,6 @@
 """Detached interfaces, groups and subnets without hosts, and pods that leave through their node."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -139,6 +140,14 @@ def unadmitted(*interfaces):
     document = without_tasks(*interfaces)
     admit_only(document, cidrs=["10.1.11.0/24"])
     return document
+
+
+@pytest.mark.parametrize("line", ["explain", "explain -o wide", "explain -o junit", "links"])
+def test_each_client_without_hosts_gets_its_own_note_and_no_empty_step(line, tmp_path):
+    out = net(world_of(unadmitted()), tmp_path, *line.split(), "--client", "sg-task", "--client", "subnet-tasks").out
+    assert "no host has sg-task" in out
+    assert "no host is in subnet-tasks" in out
+    assert not re.search("next:|fix", out)
 
 
 def test_a_plan_judges_an_empty_subnet_for_its_next_hosts():

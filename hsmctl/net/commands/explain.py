@@ -219,11 +219,11 @@ def _deciding_codes(row: PairRow) -> str:
 
 
 def _monitoring_case(row: PairRow) -> Case:
-    lines = [
-        line
-        for finding in row.deciding_findings
-        for line in (f"{finding.code}: {finding.sentence}", "fix: " + finding.fix)
-    ]
+    lines = []
+    for finding in row.deciding_findings:
+        lines.append(f"{finding.code}: {finding.sentence}")
+        if finding.fix:
+            lines.append("fix: " + finding.fix)
     labels = {"client": row.client_label, "hsm": row.hsm, "port": str(row.port), "family": f"ipv{row.family}"}
     return Case(labels=labels, level=NetVerdict(row.verdict).level, says="\n".join(lines))
 

@@ -187,8 +187,8 @@ def draw_pairs(rows: Sequence[PairRow], width: int | None, printed_fixes: set[st
 
 
 def fix_grouping_key(row: PairRow) -> object:
-    """Return a value that is equal for pairs that need the same fix."""
-    return row.verdict, row.family, tuple((finding.code, finding.fix) for finding in row.causes)
+    """Return a value that is equal for pairs that need the same fix, or have the same note without one."""
+    return row.verdict, row.family, tuple((finding.code, finding.fix or finding.sentence) for finding in row.causes)
 
 
 def format_remarks(rows: Iterable[PairRow], width: int | None) -> Iterator[str]:
@@ -259,7 +259,7 @@ def _finding_lines(finding: NetFindingRow, columns: int, printed_fixes: set[str]
     if finding.ranges:
         heading += f" for {', '.join(finding.ranges)}"
     yield from wrap_words("", f" {heading}: {finding.sentence}".split(" "), columns, indent=3)
-    if finding.severity not in _DECIDING:
+    if finding.severity not in _DECIDING or not finding.fix:
         return
     if finding.fix in printed_fixes:
         yield "   the same fix as above"

@@ -171,7 +171,7 @@ class _PairCheck:
                 results[part] = self._check_empty_part(part, vacancy)
         pairs = self._merge_results(results)
         if self._is_false_alarm(pairs, cidr, parts):
-            sentence = f"no host is in {self.client.name} now. To check the path of a future host, give its address."
+            sentence = f"no host is in {self.client.name} now. To check a future host, give its address as the client."
             pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
         return self._with_bystanders(pairs, all_members)
 

@@ -534,7 +534,8 @@ def _pass_unknown_device(path: PacketPath, route: Route) -> None:
     assumed for a route target of an unknown kind.
     """
     identifier = path.steps[-1].id
-    finding = middlebox(identifier, route.kind, path.direction)
+    kind = "appliance" if route.kind is TargetKind.INTERFACE else route.kind
+    finding = middlebox(identifier, kind, path.direction)
     if route.kind is TargetKind.OTHER:
         path.add_findings(finding)
         return
