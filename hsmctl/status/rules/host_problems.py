@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hsmctl.base.command import Command
 from hsmctl.base.evidence import value_or
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.host_tests import (
@@ -18,6 +17,7 @@ from hsmctl.state.rules.observation import HOST_TOPICS, RECENT, Topic, cut_off_i
 from hsmctl.state.rules.open_problems import OpenProblem, ProblemStanding
 from hsmctl.state.rules.ownership import is_of_retired_host
 from hsmctl.status.rules.facts import Facts
+from hsmctl.sync.rules.advice.problem_end import client_check_command
 
 
 def host_problems(facts: Facts) -> Iterator[OpenProblem]:
@@ -89,6 +89,5 @@ def _is_failed_check(problem: OpenProblem, facts: Facts) -> bool:
 
 
 def check_fix(facts: Facts, client: str) -> Fix:
-    """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
-    hosts = () if facts.has_hosts_beside(client) else (client,)
-    return Fix(command=Command("client check", *hosts, cluster=facts.cluster.cluster_id))
+    """Return the `client check` for a host with a problem."""
+    return Fix(command=client_check_command(client, facts.client_hosts, facts.cluster.cluster_id))

@@ -57,7 +57,7 @@ class ProblemEnd:
 
     @property
     def test(self) -> NextStep:
-        """The command whose pass ends the problem. A check of one client host covers the others too."""
+        """The command whose pass ends the problem."""
         finding = self.problem.finding
         cluster_id = self.situation.cluster.cluster_id
         title = "Check again"
@@ -66,8 +66,7 @@ class ProblemEnd:
             origin: dict[str, OptionValue] = {"--local": True} if finding.name == LOCAL else {"--client": finding.name}
             command = Command("net probe", cluster=cluster_id, options=origin)
         elif finding.is_about_host:
-            is_one_of_several = finding.name in self.reach.client_hosts and len(self.reach.client_hosts) > 1
-            command = Command("client check", *([] if is_one_of_several else [finding.name]), cluster=cluster_id)
+            command = client_check_command(finding.name, self.reach.client_hosts, cluster_id)
         elif user := self._unchecked_user:
             title += f", on a machine that logs in as {user}"
         return NextStep(StepAction.CHECK, title, "", command, due=True)
@@ -143,6 +142,12 @@ class ProblemEnd:
     def _dismissal(self, reason: str = Blank("REASON")) -> Command:
         name = advised_name(self.problem.finding)
         return Command(DISMISS, name, cluster=self.situation.cluster.cluster_id, options={"--reason": reason})
+
+
+def client_check_command(client: str, client_hosts: Collection[str], cluster_id: str) -> Command:
+    """Return the `client check` for a host with a problem. It covers the cluster's other hosts too, if any."""
+    is_one_of_several = client in client_hosts and len(client_hosts) > 1
+    return Command("client check", *([] if is_one_of_several else [client]), cluster=cluster_id)
 
 
 def is_dismissal(step: NextStep) -> bool:
