@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
 from support.status.alert_situations import SITUATIONS, cluster_with, estate_with, world_with
 from support.world import CLUSTER, HSMS, NOW, three_hsms
+from support.world_faults import FAULTS, healthy
 
 from hsmctl.base.command import Command
 from hsmctl.base.fix import Fix
@@ -51,6 +52,13 @@ def test_the_death_of_an_only_hsm_does_not_read_like_that_of_one_of_three():
     only = world_with(cluster_with(hsms=three_hsms().hsms[:1]), estate_with(sick={HSMS[0]}))
     assert "2 HSMs still work" in words_of(one_of_three, one_of_three.context, "unhealthy")["what"]
     assert "no HSM works" in words_of(only, only.context, "unhealthy")["what"]
+
+
+def test_the_page_of_a_missing_key_says_what_not_to_do():
+    world = healthy()
+    FAULTS["key-missing"](world)
+    hsmctl(world, "sync", "check", context=world.context)
+    assert "Do not delete or recreate the key" in words_of(world, world.context, "missing")["what"]
 
 
 def test_a_page_keeps_the_warning_of_a_further_step_but_not_that_of_an_alternative():

@@ -67,11 +67,13 @@ def what_is_wrong(problem: Problem) -> str:
 
 
 def what_is_at_stake(problem: Problem) -> str:
-    """Return `what_is_wrong`, followed by what its due steps say about their urgency and their conditions.
+    """Return `what_is_wrong`, followed by its caution, and what its due steps say about their urgency and conditions.
 
     The due steps before the next one are alternatives, which a page does not offer.
     """
     sentences = [what_is_wrong(problem)]
+    if problem.sync_finding and problem.sync_finding.caution:
+        sentences.append(problem.sync_finding.caution.removesuffix("."))
     for step in dropwhile(lambda step: step.fix != problem.next_step, problem.remedy.steps):
         adds_reason = step.says.removesuffix(ATTACH_EVIDENCE) not in str(problem.next_step)
         if step.due and step.action in _STEPS_WITH_A_REASON and adds_reason:
