@@ -68,11 +68,11 @@ class Probes:
             again: Whether the caller will ask again, as HTTP discovery does. It then gets no target for a region whose
                 first listing is still under way, because that target would make one exporter read the whole region.
         """
-        for region in self.regions:
-            region.results([LISTING], 0)  # starts all listings before any is waited for
         exporters = self.exporters or (own_address,)
         targets: list[TargetGroup] = []
         with self._reserve_wait(seconds) as until:
+            for region in self.regions:
+                region.results([LISTING], 0)  # starts all listings before any is waited for
             for region in self.regions:
                 (listing,) = region.results([LISTING], self._seconds_left(until))
                 is_first_listing = listing is None and not region.listed

@@ -5,6 +5,7 @@ import logging
 from contextlib import closing
 from dataclasses import replace
 from threading import Event
+from types import SimpleNamespace
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
@@ -160,3 +161,15 @@ def test_backups_are_read_again_when_the_cluster_has_changed():
     cluster = replace(cluster, hsms=cluster.hsms[:2])
     reader.read([CLUSTER])
     assert len(backups) == 2
+
+
+def test_the_time_to_start_the_listings_is_part_of_the_wait_for_targets():
+    clock = FakeClock()
+
+    def results(_, seconds):
+        clock.sleep(seconds or 3)
+        return [None]
+
+    regions = [SimpleNamespace(results=results, listed=None)]
+    Probes(clock=clock, regions=regions, pacing=Pacing(clock, 10), exporters=()).targets("mon1:9555", 8, again=True)
+    assert clock.monotonic() == 8
