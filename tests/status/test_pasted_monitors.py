@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 from support.command_run import Ran, Screen, hsmctl
+from support.host.memory_clients import MemoryConsoles
 from support.net.network_world import REGION
 from support.status.alarms import firing
 from support.status.pasted_monitors import EXPORTERS, MONITORING, MonitorHost
@@ -166,8 +167,9 @@ def test_the_cronjob_fails_for_what_a_sync_check_finds(fault, world, host):
 
 
 @pytest.mark.parametrize("fault", SAMPLED_FAULTS)
-def test_cloudwatch_alarms_for_what_is_critical_or_unknown(fault, world, host):
+def test_cloudwatch_alarms_for_differing_keys_and_what_is_critical_or_unknown(fault, world, host):
     service, template = host.cloudwatch(CLUSTER)
+    world.consoles = MemoryConsoles(world.consoles.cluster, "local")
     for by_host in (world.clients.hosts, world.consoles.cluster.down):
         if "app1" in by_host:
             by_host["local"] = by_host.pop("app1")
@@ -180,7 +182,10 @@ def test_cloudwatch_alarms_for_what_is_critical_or_unknown(fault, world, host):
         names = ("MetricName", "Dimensions")
         return [value["Value"] for value in published if all(value[name] == alarm[name] for name in names)]
 
-    assert bool(firing(template, values_of)) == (due_level(fault) >= NagiosState.CRITICAL)
+    alarms = firing(template, values_of)
+    assert ("Level" in alarms) == (due_level(fault) >= NagiosState.CRITICAL)
+    assert ("DifferingKeys" in alarms) == (fault.startswith(("key-", "replication-cut")) or not published)
+    assert is_due(fault) or not alarms
 
 
 def test_the_manual_lists_the_values_of_cause():
