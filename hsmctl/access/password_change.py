@@ -78,8 +78,8 @@ if TYPE_CHECKING:
     from hsmctl.host.io.cli_session import CliSession
 
 _STRANGERS_SESSION = (
-    ". If the session is not yours, no command of CloudHSM ends it, nor does a change of a security group: stop its host,"
-    " or deny that address in the network ACL of the HSMs' subnets. To see who can reach the HSMs: "
+    "; if the session is a stranger's, stop its host or deny its address in the network ACL of the HSMs' subnets"
+    " (a security group does not end open connections). To see who can reach the HSMs: "
 ) + Command("net exposure", cluster=SAME_CLUSTER)
 """A security group keeps the connections that it tracks (EC2 user guide, security-group-connection-tracking)."""
 

@@ -126,7 +126,7 @@ class Clusters(Service):
         return replace(plan, warnings=(*self._backup_warnings(backup), *plan.warnings, *password_warnings))
 
     def _backup_warnings(self, backup: Backup) -> Iterator[str]:
-        """Yield what speaks against restoring this backup: failed tests, revoked access, a newer one, age and expiry."""
+        """Yield what speaks against this backup: failed restore tests, revoked access, a newer one, age and expiry."""
         backups = self.use(Backups)
         yield from backups.failed_drill_warnings(backup)
         yield from backups.revocation_warnings(backup)

@@ -35,7 +35,7 @@ class Lockouts(Service):
             says = f"no admin can log in on every HSM. Replace each HSM on which {admin.name} is locked or missing"
             return Fix(says=says, command=Command("hsm replace", hsm_id, cluster=cluster.cluster_id))
         until = deadline_for_extras(self.clock, deadline)
-        ((_, backups),) = fan_out([cluster.cluster_id], self._usable_backups, clock=self.clock, deadline=until)
+        ((_, backups),) = fan_out(["AWS"], lambda _: self._usable_backups(cluster), clock=self.clock, deadline=until)
         if isinstance(backups, Failed):
             says = f"{ONLY_RESTORE}. The backups could not be read ({backups.error})"
             return Fix(says=says, command=Command("backup list", cluster=cluster.cluster_id))
@@ -44,9 +44,13 @@ class Lockouts(Service):
         first_locks = (min(lock_times(admin.name, logs).values(), default=None) for admin in admins)
         return restore_fix(cluster, backups.value, max(filter(None, first_locks), default=None))
 
-    def _usable_backups(self, cluster_id: str) -> list[Backup]:
-        backups = without_failed_backups(self.account.backups(cluster_id), self.use(Backups).drills())
-        return [backup for backup in backups if backup.state is BackupState.READY]
+    def _usable_backups(self, cluster: Cluster) -> list[Backup]:
+        """Return the cluster's own backups, newest first, and then the one that it was restored from."""
+        backups = list(self.account.backups(cluster.cluster_id))
+        if source := cluster.source_backup_id:
+            backups += (backup for backup in self.plane.backups() if source in (backup.backup_id, backup.arn))
+        not_failed = without_failed_backups(backups, self.use(Backups).drills())
+        return [backup for backup in not_failed if backup.state is BackupState.READY]
 
     def _logs(
         self, cluster: Cluster, admins: Sequence[HsmUser], deadline: float | None

@@ -87,9 +87,11 @@ class RecoveryReports(Service):
         )
 
     def _with_revocations(self, finding: RecoveryFinding, backup: Backup | None) -> RecoveryFinding:
-        """Add what was revoked since the finding's backup. It can still be restored, so the level stays."""
-        warnings = self.use(Backups).revocation_warnings(backup) if backup else ()
-        return replace(finding, says="; ".join((finding.says, *warnings)))
+        """Add what was revoked since the backup. It can still be restored, so the level stays."""
+        if backup and (warnings := self.use(Backups).revocation_warnings(backup)):
+            fix = finding.fix or "rely on a backup from after that change, or revoke the access again after a restore"
+            return replace(finding, says="; ".join((finding.says, *warnings)), fix=fix)
+        return finding
 
     def _regions_to_search(self, wanted: str | None) -> list[str]:
         others = [name for name in self.aws.regions() if name != self.plane.region]

@@ -57,7 +57,6 @@ class LockedWorld(World):
     def says(self, line: str) -> str:
         self.clock.sleep(1)
         ran = hsmctl(self, *line.split(), context=self.context, folder=self.folder)
-        print(line, ran.out, ran.err, sep="\n")
         return " ".join((ran.out + ran.err).split())
 
 
@@ -143,6 +142,12 @@ def test_unreadable_backups_are_not_called_absent(world):
 def test_a_deleted_backup_is_not_advised(world):
     world.plane.backup_list = (replace(OLD, state=BackupState.PENDING_DELETION), NEW)
     assert "has no such backup" in world.says("user list")
+
+
+def test_a_restored_cluster_can_go_back_to_its_source(world):
+    world.plane.backup_list = (replace(OLD, cluster_id="cluster-original"),)
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], source_backup_id=OLD.backup_id)
+    assert f"{OLD.backup_id} (expiry unknown)" in world.says("user list")
 
 
 def test_a_retained_backup_is_not_retained_again(world):

@@ -302,13 +302,14 @@ def restored_cluster(world):
     return replace(world.plane.held[CLUSTER], cluster_id="cluster-restored", hsms=(), source_backup_id=backup.backup_id)
 
 
-def test_a_backup_from_before_the_first_trust_anchor_doubts_no_host(world):
+def test_a_backup_from_before_the_first_trust_anchor_doubts_only_a_certificate(world):
     world.cluster.anchors.clear()
     world.move_to_new_ca()
     world.forget_password()
     state = world.clients.inspect("app1")
     assert world.service(MtlsPolicies).policy_of_backup(backup_taken(-1)).anchors == ()
-    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [state]) == ()
+    del world.clients.shown["app2"]
+    assert restore_doubts(world, -1) == ["app1 can connect afterwards"]
     assert world.service(MtlsGuard).check_host(restored_cluster(world), state) == ()
 
 
@@ -318,9 +319,40 @@ def test_a_cluster_from_a_backup_without_enforcement_doubts_no_host(world):
     assert world.service(MtlsGuard).check_host(restored_cluster(world), world.clients.inspect("app1")) == ()
 
 
-def test_the_backup_of_a_deleted_cluster_that_the_journal_does_not_know_doubts_no_host(world):
+def restore_doubts(world, minutes: int) -> list[str]:
+    checks = world.service(MtlsGuard).check_restore(backup_taken(minutes), map(world.clients.inspect, HOSTS[:2]))
+    assert all(check.holds for check in checks)
+    return [check.what for check in checks]
+
+
+def test_the_backup_of_a_deleted_cluster_that_the_journal_does_not_know_doubts_only_a_certificate(world):
     del world.plane.held[CLUSTER]
-    assert world.service(MtlsGuard).check_restore(backup_taken(-1), [world.clients.inspect("app1")]) == ()
+    del world.clients.shown["app2"]
+    assert restore_doubts(world, -1) == ["app1 can connect afterwards"]
+
+
+def test_a_certificate_is_not_doubted_if_the_journal_has_its_anchor_from_before_the_backup(world):
+    world.move_to_new_ca("app1")
+    assert restore_doubts(world, 1) == ["app2 can connect afterwards"]
+
+
+def test_hosts_without_certificates_are_doubted_if_mutual_tls_was_released_after_the_backup(world):
+    assert world.run("mtls", "release").code == ExitCode.OK
+    del world.plane.held[CLUSTER]
+    world.clients.shown.clear()
+    assert restore_doubts(world, -1) == ["the backup's mutual TLS accepts the hosts"]
+    assert restore_doubts(world, 1) == []
+
+
+def test_cluster_create_names_a_certificate_whose_anchor_is_newer_than_the_backup(world):
+    world.move_to_new_ca(*HOSTS)
+    del world.plane.held[CLUSTER]
+    world.plane.backup_list = (backup_taken(-1),)
+    ran = world.run(
+        "cluster", "create", "--from-backup", "backup-aaaaaaaaaaa", "--subnet", "subnet-a", "--subnet", "subnet-b"
+    )
+    assert ran.code == ExitCode.OK
+    assert "its trust anchor was registered after the backup" in ran.err
 
 
 def without_certificates(plan):

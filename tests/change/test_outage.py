@@ -245,3 +245,14 @@ def test_a_change_that_sets_no_new_password_leaves_no_doubt_about_it(world, verb
     scenes._user("ann", failures=5)(world)
     miss_an_hsm(world, f"user {verb} ann {END}")
     assert OLD_PASSWORD not in run(world, "status").out
+
+
+@pytest.mark.parametrize(
+    ("locked", "advice"), [(["admin"], "password ann --admin b"), (["admin", "b"], "needs an admin")]
+)
+def test_status_names_who_can_change_a_password_again(world, locked, advice):
+    OTHER_ADMIN(world)
+    assert miss_an_hsm(world, f"user change-password ann {END}")
+    for users in world.consoles.cluster.users.values():
+        users.update({name: replace(users[name], failures=5) for name in locked})
+    assert advice in run(world, "status --host").out

@@ -15,17 +15,19 @@ from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
 
 from hsmctl.app import forms
 from hsmctl.app.plans import playbook_of
-from hsmctl.aws.cluster import ClusterState
+from hsmctl.aws.cluster import Certificates, ClusterState
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.rules.plan import Step
 from hsmctl.cluster.io.cluster_ca import CustomerCas
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.hsm_steps import HsmDeletion
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientConfiguration, Component, ConfiguredCluster
 from hsmctl.initialization.leftovers import GroupLeftovers
-from hsmctl.initialization.rules.host_use import OtherUse, addresses_must_be_of_cluster, sign_of_use
+from hsmctl.initialization.rules.host_use import OtherUse, addresses_must_be_of_cluster, are_abandoned, sign_of_use
+from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.screens.frame.command_form import typed_values
 from hsmctl.state.rules.open_problems import unclosed_problems
 
@@ -439,3 +441,37 @@ def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(origina
     list(connection.operations.apply(plan, Playbook({"delete-hsm": Runner(lambda *_: (yield from ()))})))
     ran = original.run("cluster", "delete", name, "--confirm", name[-6:])
     assert (ran.code, "app1 still has its addresses" in ran.out, "app1" in ran.out) == (0, is_named, is_named)
+
+
+@pytest.mark.parametrize(
+    ("state", "cidr", "has_other_ca", "is_free"),
+    [
+        (ClusterState.DELETED, "10.0.0.0/24", False, True),
+        (ClusterState.DELETED, "10.0.1.0/24", False, False),
+        (ClusterState.DELETED, "10.0.0.0/24", True, False),
+        (ClusterState.ACTIVE, "10.0.0.0/24", False, False),
+    ],
+)
+def test_a_host_with_addresses_of_a_deleted_cluster_is_free(original: Region, state, cidr, has_other_ca, is_free):
+    cluster_id = original.park()
+    certificates = Certificates(cluster="issued")
+    original.plane.held[cluster_id] = replace(original.plane.held[cluster_id], state=state, certificates=certificates)
+    original.clients.hosts["app1"] = OTHER
+    original.outside[AwsClusterPlacement] = SimpleNamespace(subnets=lambda _: [SimpleNamespace(cidr=cidr)])
+    original.outside[CustomerCas] = SimpleNamespace(expires_at=lambda *_: None if has_other_ca else world.NOW)
+    restored = replace(world.three_hsms(), cluster_id="cluster-restored")
+    host = original.hsmctl().use(UpHosts).assess_host(original.clients.inspect("app1"), restored)
+    assert bool(host.use) is not is_free
+
+
+def test_a_host_that_names_a_cluster_is_free_only_if_that_is_listed_as_deleted(original: Region):
+    cluster = original.plane.held.pop(original.park())
+    original.clients.cluster_id = cluster.cluster_id
+    assert "--switch-client" in original.run(*UP).err
+    original.plane.held[cluster.cluster_id] = replace(cluster, state=ClusterState.DELETED)
+    assert "app1" in original.planned_hosts(*UP)
+
+
+def test_a_host_name_and_an_address_that_a_parked_cluster_may_have_had_are_not_abandoned():
+    assert not are_abandoned(["hsm.internal"], ["10.0.0.0/24"], [])
+    assert not are_abandoned(OTHER, ["10.0.0.0/24"], [replace(world.three_hsms(), hsms=())])

@@ -151,6 +151,7 @@ def test_the_password_of_an_application_is_rotated_while_it_can_always_sign(lab:
         assert old.succeeds(f"key generate-asymmetric-pair {pair}")
         refused = page.type("hsmctl -c prod user change-password billing", 7).text
         assert "stop the applications that use billing" in refused.partition("not change the password of")[2]
+        assert "if the session is a stranger's" in refused
         assert f"billing:{password('hsm/billing')}" == old_pin
         page.follow(until="change-password")
         assert old.can_sign()

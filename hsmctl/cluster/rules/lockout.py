@@ -63,6 +63,6 @@ def _with_expiry(backup: Backup, cluster: Cluster) -> str:
     """The newest backup expires too, because AWS goes on taking backups."""
     if backup.never_expires:
         return f"{backup.backup_id} (never expires)"
-    if not (backup.created and cluster.backup_retention_days):
+    if not (backup.created and cluster.backup_retention_days and backup.cluster_id == cluster.cluster_id):
         return f"{backup.backup_id} (expiry unknown)"
     return f"{backup.backup_id} (expires {backup.created + timedelta(days=cluster.backup_retention_days):%Y-%m-%d})"

@@ -63,8 +63,8 @@ def revoked_since(backup: Backup, operations: Iterable[Operation]) -> list[str]:
 def _revoked_by(step: Step, steps: Sequence[Step]) -> str:
     """Name what one of a plan's steps revokes; empty if nothing, as when a repair sets the same thing again."""
     inputs = _AccessInputs.of(step.inputs)
-    checks = (other.inputs for other in steps if other.action == "check-user")
-    intent = _AccessInputs.of(next(checks, {}))
+    checks = (_AccessInputs.of(other.inputs) for other in steps if other.action == "check-user")
+    intent = next(checks, _AccessInputs())
     match step.action:
         case "delete-user" if intent.gone:
             return f"user {inputs.name}"

@@ -370,7 +370,7 @@ class KeyRotation(Service):
         owner = self.connection.logins.get(replica).user.lower()
         wanted = access_like(report, owner)
         preconditions = list(unmet_for_rotation(report))
-        preconditions += (user_check(find(hsm_users, user), owner, shared=True) for user in wanted.users)
+        preconditions += (user_check(find(hsm_users, user), owner, hsm_users, shared=True) for user in wanted.users)
         labels = {user: [added_label] for user in wanted.users}
         clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")
         preconditions += clashes.failures

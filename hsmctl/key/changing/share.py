@@ -195,7 +195,7 @@ def _sharing_checks(
     keys: Sequence[ReportedKey], owner: str, wanted: SharingWanted, users: Sequence[HsmUser]
 ) -> Iterator[Precondition]:
     for name in wanted.users:
-        yield user_check(find(users, name), owner, shared=wanted.shared)
+        yield user_check(find(users, name), owner, users, shared=wanted.shared)
     for key in keys:
         yield from key_checks(key, owner, wanted, users)
 

@@ -62,7 +62,7 @@ class NewKeyAccess(Service):
         with self.use(ClusterKeys).session(replica, seconds_left()) as (console, _session):
             users = console.users()
         for name in access.users:
-            user_check(find(users, name), owner, shared=True).check()
+            user_check(find(users, name), owner, users, shared=True).check()
         self.use(Guards).check_connected(replica.cluster_id, console.host).check()
         labels = {name: [text(label)] for name in access.users}
         clashes = self.use(SharedLabels).clashes(replica.cluster_id, labels, "choose another label")

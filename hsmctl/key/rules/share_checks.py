@@ -16,7 +16,7 @@ from hsmctl.change.rules.plan import Precondition
 from hsmctl.change.rules.precondition import CheckMarks
 from hsmctl.host.rules.quorum import approvals
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role
+from hsmctl.host.rules.user import ENABLED, FULL, HsmUser, Role, acting_admin, as_admin
 from hsmctl.token.rules.key import Identity, ObjectClass
 
 MOST_USERS = 7
@@ -81,7 +81,7 @@ def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]
     return tuple(user.name for user in users if user.quorum == ENABLED and user.name in {*key.owners, *key.shared})
 
 
-def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
+def user_check(user: HsmUser, owner: str, users: Sequence[HsmUser] = (), *, shared: bool) -> Precondition:
     """Return the precondition that `user` is a crypto user other than `owner` and, to share, is on every HSM."""
     what = f"{user.name} is another crypto user"
     problem = f"cannot change sharing with {user.name}"
@@ -92,9 +92,8 @@ def user_check(user: HsmUser, owner: str, *, shared: bool) -> Precondition:
             why = f"its role is {user.role}"
         return _failed_precondition(what, problem, why, Command("user list", cluster=SAME_CLUSTER))
     if shared and user.coverage != FULL:
-        return _failed_precondition(
-            what, problem, "it is missing on at least one HSM", Command("user repair", user.name, cluster=SAME_CLUSTER)
-        )
+        repair = as_admin(Command("user repair", user.name, cluster=SAME_CLUSTER), acting_admin(users))
+        return _failed_precondition(what, problem, "it is missing on at least one HSM", repair)
     return Precondition(what=what, holds=True, grade=Grade.REPORTED)
 
 

@@ -161,10 +161,11 @@ noun = Noun("recovery", "Check disaster recovery: restore tests and failover.", 
 def _report_lines(shown: RecoveryReport, page: Page) -> Iterator[str]:
     home = worst(shown.home)
     standby = worst(shown.standby)
+    with_advice = {finding.topic for finding in (*shown.home, *shown.standby) if finding.fix}
     yield f"{home.mark.glyph} {page.clusters.short(shown.cluster_id)}: {_HOME_HEADLINES[home]}"
-    yield from finding_lines(shown.home, page)
+    yield from finding_lines(shown.home, page, with_advice)
     yield f"{standby.mark.glyph} {shown.standby_region or 'a second region'} {_STANDBY_HEADLINES[standby]}"
-    yield from finding_lines(shown.standby, page)
+    yield from finding_lines(shown.standby, page, with_advice)
 
 
 def _monitoring_result(shown: RecoveryReport) -> MonitoringResult:
