@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.fix import Fix
@@ -14,7 +14,7 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.lockout import ONLY_RESTORE, lock_times, restore_fix
+from hsmctl.cluster.rules.lockout import ONLY_RESTORE, lock_times, removal_fix, restore_fix
 from hsmctl.cluster.rules.log_search import LogSearch
 from hsmctl.cluster.rules.past_drills import without_failed_backups
 from hsmctl.connection import Service
@@ -30,10 +30,7 @@ class Lockouts(Service):
         """Return what remains if these users have no `acting_admin`. What cannot be read in time is called unknown."""
         admins = [user for user in users if user.role == Role.ADMIN]
         if admin := next((admin for admin in admins if admin.locked != "true"), None):
-            locks = lock_times(admin.name, self._logs(cluster, [admin], deadline))
-            hsm_id = next((hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id in locks), Blank("HSM"))
-            says = f"no admin can log in on every HSM. Replace each HSM on which {admin.name} is locked or missing"
-            return Fix(says=says, command=Command("hsm replace", hsm_id, cluster=cluster.cluster_id))
+            return removal_fix(cluster, admin.name, lock_times(admin.name, self._logs(cluster, [admin], deadline)))
         until = deadline_for_extras(self.clock, deadline)
         ((_, backups),) = fan_out(["AWS"], lambda _: self._usable_backups(cluster), clock=self.clock, deadline=until)
         if isinstance(backups, Failed):

@@ -161,7 +161,14 @@ def test_a_lock_on_one_hsm_needs_no_restore(world):
     world.add_admin("admin")
     world.audit.logs.clear()
     world.lock("admin", hsms=HSMS[1:2])
-    assert f"hsmctl hsm replace {HSMS[1]}" in world.says("user unlock admin")
+    assert f"hsmctl hsm remove {HSMS[1]}" in world.says("user unlock admin")
+
+
+@pytest.mark.parametrize("logged", [(), HSMS])
+def test_no_hsm_is_removed_on_a_guess(world, logged):
+    world.cluster.users[HSMS[0]]["admin"] = replace(world.cluster.users[HSMS[0]]["admin"], failures=0)
+    world.audit.logs = {hsm: world.audit.logs[hsm] for hsm in logged}
+    assert "Do not guess" in world.says("user list")
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Backup, Cluster
@@ -31,6 +31,19 @@ def lock_times(name: str, logs: Mapping[str, Sequence[AuditEntry]]) -> Mapping[s
         if len(failures) == LOGINS_UNTIL_LOCK:
             locks[hsm_id] = failures[-1]
     return locks
+
+
+def removal_fix(cluster: Cluster, admin: str, locking_ids: Collection[str]) -> Fix:
+    """Say how to get back an admin whom some HSMs still accept; `locking_ids` have logged its lock."""
+    says = (
+        f"no admin can log in on every HSM. Remove the HSMs on which {admin} is locked or missing, and only then add "
+        "new ones, which could copy the fault"
+    )
+    hsm_ids = [hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id in locking_ids]
+    if 0 < len(hsm_ids) < len(cluster.hsms):
+        return Fix(says=says, command=Command("hsm remove", *hsm_ids, cluster=cluster.cluster_id))
+    says += ". Do not guess which they are: ask AWS Support unless the audit log shows it"
+    return Fix(says=says, command=Command("timeline", cluster=cluster.cluster_id))
 
 
 def restore_fix(cluster: Cluster, backups: Sequence[Backup], locked_at: datetime | None) -> Fix:
