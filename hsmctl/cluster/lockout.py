@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Command
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.fix import Fix
@@ -14,7 +14,7 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.rules.audit_log import AuditEntry
-from hsmctl.cluster.rules.lockout import ONLY_RESTORE, lock_times, restore_fix
+from hsmctl.cluster.rules.lockout import ONLY_RESTORE, lock_times, removal_fix, restore_fix
 from hsmctl.cluster.rules.log_search import LogSearch
 from hsmctl.cluster.rules.past_drills import without_failed_backups
 from hsmctl.connection import Service
@@ -30,12 +30,9 @@ class Lockouts(Service):
         """Return what remains if these users have no `acting_admin`. What cannot be read in time is called unknown."""
         admins = [user for user in users if user.role == Role.ADMIN]
         if admin := next((admin for admin in admins if admin.locked != "true"), None):
-            locks = lock_times(admin.name, self._logs(cluster, [admin], deadline))
-            hsm_id = next((hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id in locks), Blank("HSM"))
-            says = f"no admin can log in on every HSM. Replace each HSM on which {admin.name} is locked or missing"
-            return Fix(says=says, command=Command("hsm replace", hsm_id, cluster=cluster.cluster_id))
+            return removal_fix(cluster, admin.name, lock_times(admin.name, self._logs(cluster, [admin], deadline)))
         until = deadline_for_extras(self.clock, deadline)
-        ((_, backups),) = fan_out([cluster.cluster_id], self._usable_backups, clock=self.clock, deadline=until)
+        ((_, backups),) = fan_out(["AWS"], lambda _: self._usable_backups(cluster), clock=self.clock, deadline=until)
         if isinstance(backups, Failed):
             says = f"{ONLY_RESTORE}. The backups could not be read ({backups.error})"
             return Fix(says=says, command=Command("backup list", cluster=cluster.cluster_id))
@@ -44,9 +41,13 @@ class Lockouts(Service):
         first_locks = (min(lock_times(admin.name, logs).values(), default=None) for admin in admins)
         return restore_fix(cluster, backups.value, max(filter(None, first_locks), default=None))
 
-    def _usable_backups(self, cluster_id: str) -> list[Backup]:
-        backups = without_failed_backups(self.account.backups(cluster_id), self.use(Backups).drills())
-        return [backup for backup in backups if backup.state is BackupState.READY]
+    def _usable_backups(self, cluster: Cluster) -> list[Backup]:
+        """Return the cluster's own backups, newest first, and then the one that it was restored from."""
+        backups = list(self.account.backups(cluster.cluster_id))
+        if source := cluster.source_backup_id:
+            backups += (backup for backup in self.plane.backups() if source in (backup.backup_id, backup.arn))
+        not_failed = without_failed_backups(backups, self.use(Backups).drills())
+        return [backup for backup in not_failed if backup.state is BackupState.READY]
 
     def _logs(
         self, cluster: Cluster, admins: Sequence[HsmUser], deadline: float | None

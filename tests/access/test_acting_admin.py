@@ -57,7 +57,6 @@ class LockedWorld(World):
     def says(self, line: str) -> str:
         self.clock.sleep(1)
         ran = hsmctl(self, *line.split(), context=self.context, folder=self.folder)
-        print(line, ran.out, ran.err, sep="\n")
         return " ".join((ran.out + ran.err).split())
 
 
@@ -145,6 +144,12 @@ def test_a_deleted_backup_is_not_advised(world):
     assert "has no such backup" in world.says("user list")
 
 
+def test_a_restored_cluster_can_go_back_to_its_source(world):
+    world.plane.backup_list = (replace(OLD, cluster_id="cluster-original"),)
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], source_backup_id=OLD.backup_id)
+    assert f"{OLD.backup_id} (expiry unknown)" in world.says("user list")
+
+
 def test_a_retained_backup_is_not_retained_again(world):
     world.plane.backup_list = (replace(OLD, never_expires=True),)
     said = world.says("user list")
@@ -156,7 +161,14 @@ def test_a_lock_on_one_hsm_needs_no_restore(world):
     world.add_admin("admin")
     world.audit.logs.clear()
     world.lock("admin", hsms=HSMS[1:2])
-    assert f"hsmctl hsm replace {HSMS[1]}" in world.says("user unlock admin")
+    assert f"hsmctl hsm remove {HSMS[1]}" in world.says("user unlock admin")
+
+
+@pytest.mark.parametrize("logged", [(), HSMS])
+def test_no_hsm_is_removed_on_a_guess(world, logged):
+    world.cluster.users[HSMS[0]]["admin"] = replace(world.cluster.users[HSMS[0]]["admin"], failures=0)
+    world.audit.logs = {hsm: world.audit.logs[hsm] for hsm in logged}
+    assert "Do not guess" in world.says("user list")
 
 
 @pytest.mark.parametrize(
