@@ -47,6 +47,25 @@ async def test_a_way_that_is_open_is_drawn_hop_by_hop() -> None:
         await stage.sees_line("Security group", "✓ allows", "✓ stateful")
 
 
+@pytest.mark.parametrize("checked_count", [0, 1])
+async def test_a_client_without_a_source_is_named(checked_count) -> None:
+    world, connection, document = prepared("same-vpc")
+    world.consoles.cluster.addresses = tuple(hsm.address for hsm in cluster_of(document).hsms)
+    clients = (*connection.context.clients[:checked_count], ClientEntry(name="app2", host="app2"))
+    async with staged(world.hsmctl(replace(connection.context, clients=clients)), (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees("Did not check app2")
+
+
+async def test_a_range_without_hosts_is_called_that() -> None:
+    world, connection, document = prepared("same-vpc")
+    network = cluster_of(document).hsms[0].address.rpartition(".")[0]
+    clients = (ClientEntry(name="app1", source=f"{network}.240/30"),)
+    async with staged(world.hsmctl(replace(connection.context, clients=clients)), (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees("? no hosts", "3 unknown.")
+
+
 async def test_plus_opens_the_form_for_a_client_host() -> None:
     _, connection, _ = prepared("same-vpc")
     async with staged(connection) as stage:

@@ -247,6 +247,8 @@ class Reachability:
             text += f" open; {len(tested)} tested {age(now, oldest)} ago."
         else:
             text += " allowed by the AWS configuration; not tested."
+        if unknown_count := sum(self.mark(pair) is Mark.UNREADABLE for pair in self.pairs):
+            text += f" {unknown_count} unknown."
         down_links = {link.name for links in self.links.values() for link in links if link.state is LinkState.DOWN}
         if down_links:
             text += f" {pluralize(len(down_links), 'link')} down; d has details."

@@ -12,7 +12,7 @@ from textual.geometry import Size
 from hsmctl.base.marks import Mark
 from hsmctl.base.text_format import pluralize
 from hsmctl.net.rules.acl import denying_rule
-from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, NetPath, NetVerdict, PairResult
+from hsmctl.net.rules.finding import FindingCode, Hop, HopKind, Invisible, NetPath, NetVerdict, PairResult
 from hsmctl.screens.state.content.reachability import Reachability
 from hsmctl.screens.state.facts.mark_rank import rank
 from hsmctl.screens.widgets.column import fit_spans, share_room
@@ -233,6 +233,8 @@ def _fault_text(hop: Hop, pair: PairResult) -> str:
     )
     words = _FAULT_TEXTS.get(code) or code.partition("_")[2].replace("_", " ").lower()
     for finding in pair.findings:
+        if finding.code is code and finding.invisible is Invisible.NO_HOSTS:
+            words = "no hosts"
         if finding.code is code and (number := denying_rule(finding, hop.id)):
             return f"rule {number} {words}"
     return words

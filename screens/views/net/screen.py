@@ -171,8 +171,7 @@ def _link_name(paths: PathsOfClient) -> str:
 _EXPOSURE = EXPOSURE._replace(key="e")
 
 _NO_HSM: tuple[Spans, ...] = ((("This cluster has no active HSM.", TextRole.STRONG),),)
-_NO_CLIENT: tuple[Spans, ...] = (
-    (("This context has no clients.", TextRole.STRONG),),
+_HOW_TO_ADD: tuple[Spans, ...] = (
     (
         (
             "A client uses the HSMs. It can be an instance, a network interface, an IP address or a range.",
@@ -259,6 +258,12 @@ class NetScreen(ClusterBaseScreen):
         """Return the causes whose AWS CLI commands `f` shows and copies."""
         pair = self.pair
         return self._reachability.to_copy(pair) if pair else ()
+
+    @property
+    def _unchecked_clients(self) -> str:
+        """Return a sentence about the clients that the matrix cannot show; empty if there are none."""
+        names = [entry.name for entry in self.session.connection.context_of(self.cluster).clients if not entry.source]
+        return f"Did not check {join_first_names(names, 2)}: the setting source is missing." if names else ""
 
     @property
     def selected_id(self) -> str | None:
@@ -437,7 +442,8 @@ class NetScreen(ClusterBaseScreen):
             self._reachability = replace(reachability, answers=answers)
             self._error = None
             self._read_at = self.session.connection.clock.now()
-            empty_text = _NO_CLIENT if self.cluster.active_hsms else _NO_HSM
+            why_empty = ((self._unchecked_clients or "This context has no clients.", TextRole.STRONG),)
+            empty_text = (why_empty, *_HOW_TO_ADD) if self.cluster.active_hsms else _NO_HSM
             self.matrix.set_empty_text(empty_text)
         except HsmctlError as error:
             self._error = error
@@ -541,7 +547,8 @@ class NetScreen(ClusterBaseScreen):
                 return verdict_lines(Mark.PENDING, "checking", "Reading the network configuration", room.width)
             return verdict_lines(Mark.UNPROVEN, "not checked", "There is no path to check", room.width)
         note = " and ".join(sorted({f"TCP {pair.port} · IPv{pair.family}" for pair in reachability.pairs}))
-        summary = wrap_spans((SPACE, (reachability.summary(now), TextRole.MUTED)), room.width)
+        counts = f"{reachability.summary(now)} {self._unchecked_clients}".rstrip()
+        summary = wrap_spans((SPACE, (counts, TextRole.MUTED)), room.width)
         if self._activity:
             shown_note = f"{self._activity}…"
         else:
