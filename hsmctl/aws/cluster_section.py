@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
+from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX
 from hsmctl.base.settings.hints import NAME, SECTION_NAME, ClusterSection, config_set, config_unset
@@ -53,19 +54,22 @@ def section_if_needed(context: Context, cluster: Cluster, account: Account) -> C
     return own_section(context, cluster, account.describe_clusters)
 
 
-def forgetting_command(context: Context, cluster: Cluster, clusters: Iterable[Cluster]) -> str:
-    """Return the command after which the settings no longer watch a deleted cluster; empty if they do not.
+def forgetting_fix(context: Context, cluster: Cluster, clusters: Iterable[Cluster]) -> Fix:
+    """Return the step after which the settings no longer watch a deleted cluster; empty if they do not.
 
     The setting `clusters` says what is watched. Without it, the sections do.
     """
     if context.clusters:
         if cluster.cluster_id not in context.clusters:
-            return ""
+            return NO_FIX
         other_ids = ",".join(other_id for other_id in context.clusters if other_id != cluster.cluster_id)
-        return config_set({"clusters": other_ids}) if other_ids else config_unset("clusters")
+        if other_ids:
+            return Fix(command=config_set({"clusters": other_ids}))
+        # Without the setting, the context could change every cluster of the account.
+        return Fix(says="Stop using this context, or give its setting clusters another id.")
     taken_names = {other.name for other in clusters if not other.state.is_deleted}
     keys = [key for key in (cluster.cluster_id, cluster.name) if key in context.cluster and key not in taken_names]
-    return config_unset(*(f"cluster.{key}" for key in keys)) if keys else ""
+    return Fix(command=config_unset(*(f"cluster.{key}" for key in keys))) if keys else NO_FIX
 
 
 def unmatched_sections(context: Context, clusters: Sequence[Cluster] | None) -> tuple[str, ...]:

@@ -213,7 +213,7 @@ class Command(Advice):
             return self.with_changes(options={**token_options, **self.options}, context=context)
         if typed is not None and self.verb in ADMIN_VERBS and "--admin" not in self.options:
             admins = option_values(typed.options.get("--admin", ""))
-            if admins and admins != self.arguments:  # an admin cannot unlock or repair itself
+            if admins and admins[0].lower() not in map(str.lower, self.arguments):  # no admin can unlock itself
                 return self.with_changes(options={"--admin": admins[0]}, context=context)
         return self.with_changes(context=context)
 

@@ -20,7 +20,7 @@ from hsmctl.cluster.rules.past_drills import without_failed_backups
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import HsmUser, Role
 
-_LOG_PERIOD = timedelta(days=30)
+_LOG_DAYS = 30
 
 
 class Lockouts(Service):
@@ -55,7 +55,8 @@ class Lockouts(Service):
         """Return by HSM the entries about the admins. A log that is cut short would date the lock too late."""
         log = self.use(AwsAuditLog)
         now = self.clock.now()
-        since = now - _LOG_PERIOD
+        days = max(_LOG_DAYS, cluster.backup_retention_days or 0)  # later tries must not pass for the lock
+        since = now - timedelta(days=days)
         search = LogSearch(any_of=tuple(admin.name for admin in admins))
 
         def read(cluster_id: str) -> Mapping[str, Sequence[AuditEntry]]:

@@ -32,7 +32,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE, config_unset
+from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
@@ -724,7 +724,7 @@ class ClusterUp(Service):
                 problem="the context would not include the cluster",
                 holds=False,
                 why=f"it is limited to {', '.join(self.context.clusters)}",
-                fix="use a context without a clusters setting, or remove that: " + config_unset("clusters"),
+                fix="use a context without a clusters setting",
             )
 
     def _warnings(self, cluster: Cluster, request: UpRequest, target: UpTarget, anchor: str | None) -> Iterator[str]:

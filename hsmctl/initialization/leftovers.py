@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from hsmctl.aws.cluster import BackupState, Cluster, ClusterState
-from hsmctl.aws.cluster_section import forgetting_command
+from hsmctl.aws.cluster_section import forgetting_fix
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
 from hsmctl.base.command import AwsCommand, Blank, Command
@@ -98,7 +98,7 @@ class Leftovers(Service):
 
     def _find_watchers(self, cluster: Cluster) -> Iterator[str]:
         says = "status fails while a command or a context names the cluster, so take it out of your monitors"
-        if self.context.clusters and (command := forgetting_command(self.context, cluster, ())):
+        if self.context.clusters and (command := forgetting_fix(self.context, cluster, ()).command):
             says += "; here: " + command  # the plan itself offers to remove a section
         yield says
 

@@ -8,15 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import HsmctlError
+from hsmctl.base.fanout import run_within
+from hsmctl.base.time_limit import deadline_for_extras
+from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import ClusterOutline
 
 
 class DeletedClusters(Service):
-    """It sends no request while AWS lists a cluster for every name."""
+    """It sends no request while AWS lists an activated cluster for every name."""
 
     def named(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
         """Return the newest deleted cluster for each name or id that no existing cluster has.
@@ -26,17 +30,27 @@ class DeletedClusters(Service):
         """
         deleted = {}
         for name in names:
-            matches = _with_name(name, listed) or _with_name(name, self._of_backups(listed))
+            matches = [cluster for cluster in _with_name(name, listed) if not self._is_empty_stranger(cluster)]
+            matches = matches or _with_name(name, self._of_backups(listed))
             if matches and all(cluster.state.is_deleted for cluster in matches):
                 newest = max(matches, key=lambda cluster: str(cluster.created))
                 deleted[newest.cluster_id] = newest
         return list(deleted.values())
 
+    def _is_empty_stranger(self, cluster: Cluster) -> bool:
+        """Return whether another tool has created it, without keys. Terraform replaces a cluster in that way."""
+        if has_keys(cluster) or cluster.source_backup_id:
+            return False
+        with suppress(HsmctlError):  # `status` reports a journal that cannot be read
+            return all(operation.target != cluster.cluster_id for operation in self.connection.operations.current())
+        return True
+
     def _of_backups(self, listed: Sequence[Cluster]) -> Iterator[Cluster]:
         """Yield the cluster of each backup that was taken in this region, newest first, unless it exists."""
         existing_ids = {cluster.cluster_id for cluster in listed if not cluster.state.is_deleted}
-        with suppress(Denied):  # the name is then reported as not found
-            backups = self.account.read_once("backups of the region", self.plane.backups)
+        read = partial(self.account.read_once, "backups of the region", self.plane.backups)
+        with suppress(HsmctlError):  # the name then matches nothing, and the other clusters are still checked
+            backups = run_within(read, "CloudHSM", clock=self.clock, deadline=deadline_for_extras(self.clock))
             remembered = self.connection.rosters.outlines(self.plane.region)
             for backup in sorted(backups, key=lambda backup: str(backup.created), reverse=True):
                 if backup.source_region or backup.cluster_id in existing_ids:

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from hsmctl.aws.cluster import Backup, Cluster, ClusterState, existing_clusters, find_cluster, is_id
-from hsmctl.aws.cluster_section import forgetting_command, own_section
+from hsmctl.aws.cluster_section import forgetting_fix, own_section
 from hsmctl.base.clock import Clock
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, HsmctlError, TimedOut, Unreachable
@@ -46,7 +46,7 @@ from hsmctl.state.rules.observation import Memory, Topic, Whose
 from hsmctl.state.rules.ownership import was_found_here
 from hsmctl.status.client_reach import read_client_reach
 from hsmctl.status.deleted_clusters import DeletedClusters
-from hsmctl.status.rules.facts import CertificateExpiry, Facts
+from hsmctl.status.rules.facts import CertificateExpiry, DeletedWatch, Facts
 from hsmctl.status.rules.starting import hsms_without_metrics
 from hsmctl.status.rules.status import OLDEST_BACKUP, ClusterStatus, cluster_status, worst_first
 from hsmctl.status.rules.unfinished import (
@@ -220,7 +220,7 @@ class StatusChecks(Service):
                 size=size,
                 own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
-                end_of_watch=self._end_of_watch(cluster, clusters, options),
+                deleted_watch=self._watch(cluster, clusters, options),
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -321,6 +321,7 @@ class StatusChecks(Service):
         if not all(map(is_id, names)):
             clusters = self._watched(self._read_clusters(()), options)  # AWS cannot be asked for a name
             named_ids = {find_cluster(name, clusters).cluster_id for name in names}
+            named_ids |= {cluster.cluster_id for cluster in clusters if self._is_reported_deleted(cluster, options)}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
         clusters = self._watched(self._read_clusters(cluster_ids), options)
@@ -340,13 +341,20 @@ class StatusChecks(Service):
         sections = [key for key in self.context.cluster if is_id(key) or not options.is_other_region]
         return options.ids or self.context.clusters or sections
 
-    def _end_of_watch(self, cluster: Cluster, clusters: Sequence[Cluster], options: StatusOptions) -> Fix | None:
+    def _is_reported_deleted(self, cluster: Cluster, options: StatusOptions) -> bool:
         is_named = not {cluster.cluster_id, cluster.name}.isdisjoint(self._watched_names(options))
-        if not (options.reports_deleted and cluster.state.is_deleted and is_named):
+        return options.reports_deleted and cluster.state.is_deleted and is_named
+
+    def _watch(self, cluster: Cluster, clusters: Sequence[Cluster], options: StatusOptions) -> DeletedWatch | None:
+        if not self._is_reported_deleted(cluster, options):
             return None
+        end = forgetting_fix(self.context, cluster, clusters) or Fix(says="Activate the new cluster of that name.")
         if options.ids:
-            return Fix(says="Leave it out of this command.")
-        return Fix(command=forgetting_command(self.context, cluster, clusters))
+            end = Fix(says="Leave it out of this command.")
+        has_section_by_id = cluster.cluster_id in self.context.cluster
+        return DeletedWatch(
+            end=end, has_section_by_id=has_section_by_id, is_context_limited=bool(self.context.clusters)
+        )
 
     def _read_clusters(self, cluster_ids: tuple[str, ...]) -> list[Cluster]:
         """Read these clusters, or all, while the account is being checked."""
@@ -367,7 +375,7 @@ class StatusChecks(Service):
         yield _FactQuery(cluster_id, "expiries", lambda: tuple(self._certificate_expiries(cluster)))
         yield _FactQuery(cluster_id, "hold", lambda: self.connection.holds.of(cluster_id))
         yield _FactQuery(cluster_id, "memory", lambda: self._current_memory(cluster, options))
-        if cluster.state.is_deleted and options.reports_deleted:
+        if self._is_reported_deleted(cluster, options):
             yield _FactQuery(cluster_id, "region_clusters", self.account.describe_clusters)
         if active_hsms:
             yield _FactQuery(cluster_id, "unhealthy", lambda: metrics.samples(UNHEALTHY, active_hsms))

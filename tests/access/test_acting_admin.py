@@ -195,6 +195,7 @@ def test_a_refused_login_names_the_admin(world):
         (Command("user repair", "ann", cluster=None), "alice"),
         (Command("user repair", "alice", cluster=None), None),
         (Command("user repair", "ann", cluster=None, options={"--admin": "bob"}), "bob"),
+        (Command("user repair", "Alice", cluster=None), None),
         (Command("mtls enforce", cluster=None), None),
     ],
 )
@@ -206,3 +207,19 @@ def test_a_hint_keeps_the_admin_that_was_typed(hint, admin):
 @pytest.mark.parametrize("verb", sorted(ADMIN_VERBS))
 def test_each_admin_verb_takes_the_option(world, verb):
     assert "--admin NAME" in world.says(f"{verb} --help")
+
+
+def test_later_tries_do_not_date_an_old_lock(world):
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], backup_retention_days=90)
+    world.audit.logs.clear()
+    world.lock("admin", days=40)
+    world.lock("admin", days=2)
+    assert "has no such backup" in world.says("user list")
+
+
+@pytest.mark.parametrize("locked_count", [1, 2])
+def test_a_removal_that_leaves_one_hsm_names_the_outage(world, locked_count):
+    world.add_admin("admin")
+    world.audit.logs.clear()
+    world.lock("admin", hsms=HSMS[:locked_count])
+    assert ("Applications stop" in world.says("user list")) == (locked_count == 2)

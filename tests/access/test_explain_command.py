@@ -53,6 +53,8 @@ def test_a_next_step_is_a_command_there_is(step: str) -> None:
         ("Alias <release> does not exist", True),
         ("key file not found", False),
         ("could not find key file", False),
+        ("host key for app1 not found", False),
+        ("An error occurred (NoSuchKey): The specified key does not exist", False),
         ("monkey not found", False),
     ],
 )

@@ -103,7 +103,7 @@ def repair_plan(scene, fault):
 
 
 def follow(scene, said):
-    steps = re.search(r"instead run hsmctl (.*?),? then hsmctl (.*?REASON)", said)
+    steps = re.search(r"instead run hsmctl (.*?),? then, .*? hsmctl (.*?REASON)", said)
     assert steps, said
     check, removal = steps.groups()
     scene.run(check)

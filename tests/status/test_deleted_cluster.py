@@ -9,12 +9,12 @@ from support.manual_in_memory import Reader
 from support.world import CLUSTER, NOW, World
 
 from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, ClusterState
-from hsmctl.base.errors import Denied
+from hsmctl.base.errors import Denied, Unreachable
 
 OTHER = "cluster-bbbbbbbbbbb"
 NEWEST = Backup(backup_id="backup-nnnnnnnnnnn", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
 OLDER = replace(NEWEST, backup_id="backup-ooooooooooo", created=NOW - timedelta(days=1))
-SETTINGS = (f"clusters {CLUSTER}", "cluster.orders.min_azs 2", f"cluster.{CLUSTER}.min_azs 2")
+SETTINGS = ("cluster.orders.min_azs 2", f"cluster.{CLUSTER}.min_azs 2")
 
 
 @pytest.fixture
@@ -154,3 +154,55 @@ def test_no_second_restore_is_advised(reader, values, is_restored):
 
 def test_a_cluster_that_lost_all_hsms_gets_two_at_once(reader):
     assert f"cluster scale {CLUSTER} --to 2 --update-clients" in status(reader)
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_no_advice_opens_a_limited_context_to_other_clusters(reader, end):
+    reader.type(f"hsmctl config set clusters {CLUSTER}")
+    end(reader)
+    said = status(reader)
+    assert "Use a context without the setting clusters" in said
+    assert "config unset" not in said
+
+
+@pytest.mark.parametrize("words", ["", "orders"])
+def test_an_empty_cluster_of_the_same_name_hides_nothing(reader, words):
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    change(reader, OTHER, state=ClusterState.UNINITIALIZED)
+    deleted(reader)
+    assert "cluster up orders-restored" in status(reader, words)
+
+
+def test_a_restore_under_way_takes_the_name_over(reader):
+    change(reader, OTHER, state=ClusterState.CREATE_IN_PROGRESS, source_backup_id=NEWEST.backup_id)
+    deleted(reader)
+    assert "deleted" not in status(reader, "orders", 0)
+
+
+def test_a_cluster_that_hsmctl_creates_takes_the_name_over(reader):
+    deleted(reader)
+    reader.type("hsmctl cluster create --subnet subnet-a --subnet subnet-b --tag Name=orders")
+    assert "deleted" not in status(reader, "orders", 0)
+
+
+def test_a_section_by_id_goes_to_the_restored_cluster(reader):
+    reader.type(f"hsmctl config set cluster.{CLUSTER}.clients app1")
+    deleted(reader)
+    reader.type(re.search("First run (.*) to pass", status(reader))[1])
+    assert "config unset cluster.orders" in status(reader)
+
+
+@pytest.mark.parametrize(("end", "state"), [(deleted, BackupState.CREATE_IN_PROGRESS), (being_deleted, NEWEST.state)])
+def test_the_restore_waits_for_aws(reader, end, state):
+    reader.world.plane.backup_list = (OLDER, replace(NEWEST, state=state))
+    end(reader)
+    assert re.search(f"Wait until .* --from-backup {NEWEST.backup_id}", status(reader, "orders"))
+
+
+def test_a_failed_search_for_backups_hides_no_other_cluster(reader):
+    def throttle(*_):
+        raise Unreachable("cloudhsm:DescribeBackups", "throttled")
+
+    reader.type("hsmctl config set cluster.sales.min_azs 2")
+    reader.world.plane.backups = throttle
+    assert "no HSM is active" in status(reader)

@@ -41,6 +41,8 @@ def removal_fix(cluster: Cluster, admin: str, locking_ids: Collection[str]) -> F
     )
     hsm_ids = [hsm.hsm_id for hsm in cluster.hsms if hsm.hsm_id in locking_ids]
     if 0 < len(hsm_ids) < len(cluster.hsms):
+        if len(cluster.hsms) - len(hsm_ids) == 1:
+            says += ". Applications stop while one HSM is left, so the plan will ask for overrides; add no HSM first"
         return Fix(says=says, command=Command("hsm remove", *hsm_ids, cluster=cluster.cluster_id))
     says += ". Do not guess which they are: ask AWS Support unless the audit log shows it"
     return Fix(says=says, command=Command("timeline", cluster=cluster.cluster_id))

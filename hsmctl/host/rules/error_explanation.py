@@ -40,8 +40,9 @@ _WINDOWS = (
 )
 """HRESULT and NTSTATUS values, which lie in the range that PKCS#11 leaves to vendors."""
 _MISSING_KEY = re.compile(
-    r"\b(?:key|key ?pair|object handle|alias)(?: (?!file)\S{1,80}){0,4}? (?:not (?:be )?found|does not exist)"
-    r"|\bno ?such ?key\b|\bno (?:private |secret |matching )?keys? found|\bkey_?not_?found"
+    r"(?<!host )(?<!specified )\b(?:key|key ?pair|object handle|alias)(?: (?!file)\S{1,80}){0,4}?"
+    r" (?:not (?:be )?found|does not exist)"
+    r"|\bno such key\b|pkcs11\.exceptions\.NoSuchKey|\bno (?:private |secret |matching )?keys? found|\bkey_?not_?found"
     r"|\b(?:cannot|can't|could not|couldn't|failed to|unable to) find (?:the |a )?(?:private |secret )?key\b(?! file)"
     r"|PKCS11_get_private_key returned NULL",
     re.IGNORECASE,

@@ -4,33 +4,30 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
-from hsmctl.base.fix import Fix
+from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection
 from hsmctl.cluster.rules.past_drills import without_failed_backups
-from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.facts import DeletedWatch, Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import AlternativeStep, NextStep, StepAction, format_minute
 
-_RESTORABLE = (BackupState.READY, BackupState.PENDING_DELETION)
 
-
-def deleted_cluster_problem(facts: Facts, end_of_watch: Fix) -> Problem:
+def deleted_cluster_problem(facts: Facts, watch: DeletedWatch) -> Problem:
     """Return the problem. Only a person knows whether the cluster was retired, so it has no fix for scripts."""
     brief = "deleted" if facts.cluster.state is ClusterState.DELETED else "being deleted"
     backups = without_failed_backups(value_or(facts.backups, ()), value_or(facts.drills, ()))
-    usable = [backup for backup in backups if backup.state in _RESTORABLE]
+    usable = [backup for backup in backups if backup.state is not BackupState.DELETED]
     newest = max(usable, key=lambda backup: str(backup.created), default=None)
     title = "If it is retired, stop watching it"
-    steps: list[NextStep] = [
-        AlternativeStep(StepAction.REPLACE, title, end_of_watch.says, end_of_watch.command, due=True)
-    ]
-    if newest and (restored := _restored_from(newest, facts)):
-        says = f"the cluster is {brief}, and was restored as {restored.cluster_id}"
-    else:
-        says = f"the cluster is {brief}, so none of its keys can be used"
-        steps.insert(0, _restore_step(newest, facts))
+    steps: list[NextStep] = [AlternativeStep(StepAction.REPLACE, title, watch.end.says, watch.end.command, due=True)]
+    restored_ids = _restored_ids(facts)
+    says = f"the cluster is {brief}, so none of its keys can be used"
+    if restored_ids:
+        says = f"the cluster is {brief}, and a backup was restored as {', '.join(restored_ids.values())}"
+    if newest is None or newest.backup_id not in restored_ids:
+        steps.insert(0, _step_towards_restore(newest, facts, watch))
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.CRITICAL,
@@ -41,14 +38,17 @@ def deleted_cluster_problem(facts: Facts, end_of_watch: Fix) -> Problem:
     )
 
 
-def _restored_from(backup: Backup, facts: Facts) -> Cluster | None:
-    for other in value_or(facts.region_clusters, ()):
-        if other.source_backup_id == backup.backup_id and not (other.is_temporary or other.state.is_deleted):
-            return other
-    return None
+def _restored_ids(facts: Facts) -> dict[str | None, str]:
+    """Return the clusters that were restored from this one, by their backup."""
+    backup_ids = {backup.backup_id for backup in value_or(facts.backups, ())}
+    return {
+        other.source_backup_id: other.cluster_id
+        for other in value_or(facts.region_clusters, ())
+        if other.source_backup_id in backup_ids and not (other.is_temporary or other.state.is_deleted)
+    }
 
 
-def _restore_step(backup: Backup | None, facts: Facts) -> NextStep:
+def _step_towards_restore(backup: Backup | None, facts: Facts, watch: DeletedWatch) -> NextStep:
     cluster = facts.cluster
     if not isinstance(facts.backups, Ok):
         listing = Command("backup list", cluster=cluster.cluster_id)
@@ -60,13 +60,30 @@ def _restore_step(backup: Backup | None, facts: Facts) -> NextStep:
         says = f"That is possible until {format_minute(backup.deleted)}." if backup.deleted else ""
         undelete = Command("backup undelete", backup.backup_id, cluster=None)
         return NextStep(StepAction.REPLACE, "First get its deleted backup back", says, undelete, due=True)
+    return _restore_step(backup, facts, watch)
+
+
+def _restore_step(backup: Backup, facts: Facts, watch: DeletedWatch) -> NextStep:
+    cluster = facts.cluster
+    others = (other for other in value_or(facts.region_clusters, ()) if not other.state.is_deleted)
+    name = cluster.name or "restored"
+    if any(other.name == name for other in others):
+        name += "-restored"
+    says = _last_day(backup, facts)
+    if cluster.state is not ClusterState.DELETED or backup.state is not BackupState.READY:
+        says += " Wait until the cluster is deleted and that backup is READY."
+    if watch.is_context_limited:
+        says += " Use a context without the setting clusters."
+    elif watch.has_section_by_id:
+        rename = ClusterSection(cluster.cluster_id).command({SECTION_NAME: name})
+        says += " First run " + rename + " to pass its settings on."
     options: dict[str, OptionValue] = {"--from-backup": backup.backup_id, "--save": True}
     if facts.size.min_hsms:
         options["--hsms"] = str(facts.size.min_hsms)
     options["--subnet"] = tuple(cluster.subnets.values()) or (Blank("SUBNET1"), Blank("SUBNET2"))
-    restore = Command("cluster up", cluster.name or Blank("NAME"), cluster=None, options=options)
+    restore = Command("cluster up", name, cluster=None, options=options)
     taken = f" of {format_minute(backup.created)}" if backup.created else ""
-    return NextStep(StepAction.REPLACE, f"Restore its backup{taken}", _last_day(backup, facts), restore, due=True)
+    return NextStep(StepAction.REPLACE, f"Restore its backup{taken}", says, restore, due=True)
 
 
 def _last_day(backup: Backup, facts: Facts) -> str:

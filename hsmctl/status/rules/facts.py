@@ -89,6 +89,17 @@ class ClientReach:
     """The peerings, VPN tunnels and Direct Connect interfaces of each client."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletedWatch:
+    """How a deleted cluster is still named."""
+
+    end: Fix
+    """How to stop watching it."""
+    has_section_by_id: bool
+    is_context_limited: bool
+    """Whether the setting `clusters` would exclude a restored cluster."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Facts:
     """All facts about one cluster; None means that a fact was not requested."""
@@ -99,8 +110,7 @@ class Facts:
     """The numbers of HSMs and zones that the settings ask for."""
     section: ClusterSection = field(default_factory=lambda: ClusterSection(CLUSTER_ID))
     """The section of the configuration for this cluster, which suggested `config set` commands name."""
-    end_of_watch: Fix | None = None
-    """For a deleted cluster that the command or the settings name, how to stop watching it."""
+    deleted_watch: DeletedWatch | None = None
     region_clusters: Outcome[Sequence[Cluster]] | None = None
     """All clusters of the region; one of them may have been restored from a deleted one."""
     context_name: str = ""

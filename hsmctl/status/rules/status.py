@@ -163,8 +163,8 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     age of its backups.
     """
     cluster = facts.cluster
-    if facts.end_of_watch:
-        yield deleted_cluster_problem(facts, facts.end_of_watch)
+    if facts.deleted_watch:
+        yield deleted_cluster_problem(facts, facts.deleted_watch)
         yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", lambda _: ())
         yield from interrupted_operation_problems(facts)
         return

@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import partial
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.command import Blank, Command, OptionValue, join_text
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
@@ -91,11 +91,9 @@ def _warning(added: Hsm, old_id: str, situation: Situation, *, is_repair: bool) 
     options: dict[str, OptionValue] = {"--update-clients": situation.has_client_hosts}
     if is_repair:  # a faulty HSM never has the others' count; the check for last copies stays
         options[UNCHECKED_WAIVER] = Blank("REASON")
-    steps = [
-        Command("sync check", cluster=cluster_id),
-        Command("hsm remove", old_id, cluster=cluster_id, options=options),
-    ]
+    check: str = Command("sync check", cluster=cluster_id)
     if added.state is not HsmState.ACTIVE:
-        steps.insert(0, Command("hsm wait", cluster=cluster_id))
+        check = Command("hsm wait", cluster=cluster_id) + ", then " + check
+    removal = Command("hsm remove", old_id, cluster=cluster_id, options=options)
     says = f"{added.hsm_id} was just added elsewhere. If it is to replace {old_id}, buy no other, and instead run "
-    return says + join_text(", then ", steps)
+    return says + check + f", then, if that finds nothing wrong with {added.hsm_id}, " + removal
