@@ -206,3 +206,10 @@ def test_a_failed_search_for_backups_hides_no_other_cluster(reader):
     reader.type("hsmctl config set cluster.sales.min_azs 2")
     reader.world.plane.backups = throttle
     assert "no HSM is active" in status(reader)
+
+
+def test_a_new_name_is_remembered_at_once(reader):
+    status(reader)
+    change(reader, tags={"Name": "sales"})
+    no_longer_listed(reader)
+    assert "cluster up sales" in status(reader, "sales")

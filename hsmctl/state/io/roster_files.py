@@ -55,6 +55,7 @@ class RosterFiles:
                 roster = before.merged(self._rosters.get(cluster.cluster_id, before)).after(cluster, now)
                 self._rosters[cluster.cluster_id] = roster
                 is_due |= len(roster.hsms) != len(before.hsms) or not _was_read_within(before, now, _REWRITTEN_AFTER)
+                is_due |= roster.outline != before.outline
             if is_due:
                 self._write(region, {**stored, **{each.cluster_id: self.of(each) for each in clusters}}, now)
 
