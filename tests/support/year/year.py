@@ -21,6 +21,7 @@ from support.year.faults import FAULTS, can_be_counted, is_whole
 from support.year.judge import YearJudge
 from support.year.monitors import Monitors
 from support.year.operator import JOBS, Operator
+from support.year.shortcuts import shortcuts
 
 _FRIDAY_EVENING = 4 * DAY + 18 * HOUR
 _WEEKEND = 2 * DAY + 12 * HOUR
@@ -234,7 +235,7 @@ def ordinary_year(seed):
 
 def live_through(days, seed, *, pace=1):
     """Return a year, or a part of it, in which everything but the weekend comes `pace` times as often as usual."""
-    with ordinary_year(seed) as year:
+    with ordinary_year(seed) as year, shortcuts(year.team.bucket):
         days_between = {
             year.draw_faults: 5,
             year.maintenance: 5,
