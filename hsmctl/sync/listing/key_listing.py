@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.metrics import Samples
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, PinRefused, TimedOut
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, PinError, TimedOut
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out, run_within, timeout_outcome
 from hsmctl.base.progress import Activity, record_activity
@@ -31,6 +31,7 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.listing.key_labels import KeyLabelCache
+from hsmctl.sync.listing.password_wait import await_rotation
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.listing.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers
@@ -71,6 +72,7 @@ class ListingLogins:
     logins: tuple[Login, ...]
     left_out: ClusterKeyListing
     """A listing without keys, which says why the other crypto users have no login."""
+    cluster_id: str = ""
 
 
 class KeyListings(Service):
@@ -163,7 +165,7 @@ class KeyListings(Service):
                 raise
             except HsmctlError as error:
                 left_out = left_out.with_error(name, error, UnlistedReason.UNREADABLE_PASSWORD)
-        return ListingLogins(tuple(logins), left_out)
+        return ListingLogins(tuple(logins), left_out, cluster_id)
 
     def empty_listing(self, cluster_id: str) -> ClusterKeyListing:
         """Return a listing without keys, which knows whose keys the cluster's settings do not require.
@@ -237,7 +239,8 @@ class KeyListings(Service):
                 activities[user] = activity
                 try:
                     return list_as(logins_by_user[user])
-                except PinRefused:  # the password may have been rotated since it was read
+                except PinError:  # the password may have been rotated since it was read
+                    await_rotation(self.connection, logins.cluster_id, user, deadline)
                     new_login = self.connection.logins.replacement_for(logins_by_user[user])
                     if new_login is None:
                         raise

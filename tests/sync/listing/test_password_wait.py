@@ -1,0 +1,80 @@
+"""A check that logs in between the setting and the storing of a new password."""
+
+import pytest
+from support.healthy.checks import CRON_LINE
+from support.routine.world import RoutineWorld
+from support.world import CLUSTER
+
+from hsmctl.access.actions import AccessAction
+from hsmctl.password.passwords import Passwords
+from hsmctl.sync.listing.password_wait import await_rotation
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture
+def world(tmp_path):
+    return RoutineWorld(tmp_path)
+
+
+def during_rotation(world, look):
+    """Return what `look` finds just before the new password of crypto_user is stored."""
+    results = []
+
+    def look_once():
+        (operation,) = world.hsmctl().operations.current()
+        if not results and operation.left[0].step.action == AccessAction.PROMOTE_PASSWORD:
+            results.append(look())
+
+    world.meanwhile = look_once
+    world.type(f"user change-password crypto_user --confirm {CLUSTER[-6:]}")
+    return results[0]
+
+
+def check_while_it_is_stored(world):
+    storage = world.hsmctl().use(Passwords).storage("secretsmanager:hsm/crypto_user", "crypto_user")
+    world.plane.timeline.later(5, lambda: storage.replace(storage.pending().read()))
+    return world.type(CRON_LINE, "monitor")
+
+
+def seconds_of_wait(world, cluster_id=CLUSTER, user="crypto_user", seconds_left=3600):
+    began = world.clock.monotonic()
+    await_rotation(world.hsmctl(folder=world.folder / "monitor"), cluster_id, user, began + seconds_left)
+    return world.clock.monotonic() - began
+
+
+def test_the_check_passes_with_the_new_password(world):
+    assert during_rotation(world, lambda: check_while_it_is_stored(world)).code == 0
+
+
+def test_so_does_one_that_may_no_longer_try_the_old_password(world):
+    def check_after_colleague():
+        world.type(CRON_LINE, "colleague")
+        return check_while_it_is_stored(world)
+
+    assert during_rotation(world, check_after_colleague).code == 0
+
+
+def test_the_refusal_stands_if_the_password_is_not_stored_soon(world):
+    assert "was refused" in during_rotation(world, lambda: world.type(CRON_LINE, "monitor")).out
+
+
+@pytest.mark.parametrize(
+    ("check", "seconds"),
+    [({}, 30), ({"seconds_left": 10}, 5), ({"user": "ann"}, 0), ({"cluster_id": "cluster-zzzzzzzzzzz"}, 0)],
+)
+def test_the_wait_is_short_and_only_for_that_password(world, check, seconds):
+    assert during_rotation(world, lambda: seconds_of_wait(world, **check)) == pytest.approx(seconds)
+
+
+def test_nobody_waits_for_a_rotation_that_has_stopped(world):
+    class Killed(BaseException):
+        pass
+
+    def kill():
+        raise Killed
+
+    with pytest.raises(Killed):
+        during_rotation(world, kill)
+    world.meanwhile = None
+    assert seconds_of_wait(world) == 0
