@@ -6,13 +6,19 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import cycle
 
+import boto3
 import pytest
-from support.forked_runs import hsmctl
+from support.forked_runs import ANY, hsmctl
 from support.healthy.checks import CRON_LINE, NAGIOS_LINES
 from support.lab.rehearsal import rehearsal
 from support.routine.watch import EXPORTER
+
+from hsmctl.lab.commands import _require_supervisor
+from hsmctl.lab.folder import LabFolder
 
 pytestmark = pytest.mark.slow
 
@@ -40,9 +46,8 @@ JOBS = (
     "cluster modify --retention 60 --confirm {end}",
 )
 _PAUSE_SECONDS = 2
-_MOST_REPEATS = 10
-_HINTS_TO_REPEAT = {5: "wait until CloudHSM has copied the keys", 7: "if a sync check was running, repeat the command"}
-"""By exit code. The HSMs count the keys of earlier jobs at different seconds, and the monitors log in as billing."""
+_MOST_REPEATS = 20
+_COPY_SECONDS = 10
 
 
 def say(text: str) -> None:
@@ -66,19 +71,43 @@ def monitor(folder, stop: threading.Event) -> list[subprocess.CompletedProcess]:
 
 
 def do_job(line: str) -> None:
-    """Repeat a job whose hint says so."""
+    """CloudHSM changes no password while a monitor is logged in with it. No other job may be refused."""
     for _ in range(_MOST_REPEATS):
-        ended = hsmctl(line, (0, *_HINTS_TO_REPEAT), seconds=1800)
+        ended = hsmctl(line, ANY, seconds=1800)
         if not ended.code:
             return
-        assert _HINTS_TO_REPEAT[ended.code] in ended.text, ended.text
+        assert "if a sync check was running, repeat the command" in ended.text, ended.text
         say("  repeating it")
-        time.sleep(30)
     pytest.fail(ended.text)
 
 
+def let_counts_settle(folder, cluster_id: str) -> None:
+    """Stop the applications, and wait until their last key is counted on every HSM.
+
+    A few minutes of counts cannot tell a key that is being copied from a missing one, so either stops a deletion.
+    """
+    _require_supervisor(LabFolder(folder / "lab")).call("stop_workload")
+    copied_at = datetime.now(UTC) + timedelta(seconds=_COPY_SECONDS)
+    first_minute = copied_at.replace(second=0, microsecond=0) + timedelta(minutes=1)
+    end = first_minute + timedelta(minutes=10)
+    read_counts = partial(
+        boto3.Session().client("cloudwatch").get_metric_statistics,
+        Namespace="AWS/CloudHSM",
+        MetricName="HsmKeysTokenOccupied",
+        Dimensions=[{"Name": "ClusterId", "Value": cluster_id}],
+        StartTime=first_minute,
+        EndTime=end,
+        Period=60,
+        Statistics=["Minimum", "Maximum"],
+    )
+    while not any(counts["Minimum"] == counts["Maximum"] for counts in read_counts()["Datapoints"]):
+        assert datetime.now(UTC) < end, "the counts stay different"
+        time.sleep(_PAUSE_SECONDS)
+
+
 def test_scheduled_lines_are_quiet_during_twenty_jobs():
-    with rehearsal("--hsms 2 --seed-keys 2 --workload --delay 10") as lab, ThreadPoolExecutor(1) as pool:
+    options = f"--hsms 2 --seed-keys 2 --workload --copy-time {_COPY_SECONDS}s --delay 10"
+    with rehearsal(options) as lab, ThreadPoolExecutor(1) as pool:
         lab.add_settings(f'state = "s3://hsmctl-lab/team"\npasswords.billing = {{ file = "{lab.folder}/billing" }}')
         lab.add_settings('count_only_users = ["batch_cu"]')
         for line in ("kms store create orders", "kms store connect orders", "kms key create orders --alias invoices"):
@@ -89,6 +118,8 @@ def test_scheduled_lines_are_quiet_during_twenty_jobs():
         try:
             for job in JOBS:
                 say(job)
+                if job.startswith("hsm remove"):
+                    let_counts_settle(lab.folder, ids["cluster"])
                 do_job(job.format(**ids, end=ids["cluster"][-6:]))
         finally:
             stop.set()
