@@ -118,6 +118,18 @@ def test_a_new_key_may_be_lost_with_a_failed_hsm_that_leaves_while_another_clust
     assert f"{label} is no longer on any HSM and may be lost" in run(finder, "sync check billing").out
 
 
+def test_a_new_key_may_be_lost_with_the_failed_successor_of_its_healthy_hsm(team, finder):
+    label = see_new_key(finder)
+    holder, survivor, _ = team.orders.reached
+    replace_hsm(finder, holder, holder)
+    successor = team.cloud.successors[holder]
+    die(finder, successor)
+    alarms(finder)
+    replace_hsm(finder, successor, survivor)
+    run(finder, SYNC_CHECK)
+    assert f"{label} is no longer on any HSM and may be lost" in alarms(finder)
+
+
 def test_a_new_key_whose_deletion_is_logged_is_not_lost_with_a_failed_hsm(team, finder):
     label = see_new_key(finder)
     holder, survivor, _ = team.orders.reached

@@ -65,6 +65,7 @@ from hsmctl.state.remember import remember
 from hsmctl.state.rules.certificates import count_stored
 from hsmctl.state.rules.observation import Memory, Observation, Sighting, Whose
 from hsmctl.state.rules.open_problems import OpenProblem, open_problems, unclosed_problems
+from hsmctl.state.rules.roster import LONGEST_REPLACEMENT
 from hsmctl.sync.evidence.deletion_search import DeletionSearch
 from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.host_retries import HostRetries
@@ -437,9 +438,11 @@ class EvidenceChecks(Service):
     def _has_failed_hsm_left(
         self, cluster_id: str, memory: Memory, deadline: float | None, left_ids: frozenset[str], since: datetime
     ) -> bool:
-        """Return whether one of these former HSMs has failed, or may have. A maintenance takes only healthy ones."""
+        """Return whether one of these former HSMs may have failed, or one that may have got their keys since."""
         try:
             cluster = self.account.find_in_any_region(cluster_id)
+            roster = self.connection.rosters.of(cluster).with_notes(memory.observations)
+            left_ids |= roster.joined_since(since - LONGEST_REPLACEMENT)
             records = self.use(HsmFailures).records(cluster, left_ids, since, memory.observations, deadline)
         except HsmctlError as error:
             _logger.info("the health of former HSMs was not read: %s", error)
