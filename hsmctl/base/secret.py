@@ -13,7 +13,6 @@ import os
 import stat
 import threading
 from collections.abc import Callable, Collection
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
@@ -48,7 +47,7 @@ class Secret:
     def __init__(self, value: str) -> None:
         self._value = value
         self.was_refused = False
-        """Whether a login with it was refused, so that its source may hold a newer one by now."""
+        """Whether hsmctl or a login has refused it, so that its source may hold a newer one by now."""
         self.source: Source | None = None
         """Where a login's password is stored; None if it was typed."""
         self.version = ""
@@ -95,6 +94,7 @@ class PromptKind(StrEnum):
     """The passphrase of a key file."""
     MFA_CODE = "MFA code"
     """The code of the MFA device with which an AWS profile assumes its role."""
+    ACCESS_KEY = "secret access key"
 
 
 class Prompt(str):
@@ -129,7 +129,8 @@ class SecretCache:
 
     def __init__(self) -> None:
         self._secrets: dict[tuple[Source, str], Secret] = {}
-        self._descriptor_lock = threading.Lock()
+        self._locks: dict[tuple[Source, str], threading.Lock] = {}
+        """Threads that need the same secret wait for the first one's answer."""
 
     def get_or_read(self, source: Source, prompt: Prompt, ask: Callable[[Prompt], Secret]) -> Secret:
         """Return the cached secret, or read it from its source.
@@ -140,7 +141,7 @@ class SecretCache:
         # A descriptor is empty after the first read, whichever cluster, token or thread that was for.
         is_descriptor = source.kind is not SourceKind.PROMPT
         key = (source, "" if is_descriptor else prompt)
-        with self._descriptor_lock if is_descriptor else nullcontext():
+        with self._locks.setdefault(key, threading.Lock()):
             if key not in self._secrets:
                 secret = read_secret(source, lambda: ask(prompt), name=str(prompt))
                 if is_descriptor:

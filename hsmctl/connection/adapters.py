@@ -50,7 +50,7 @@ def open_aws(connection: Connection) -> Aws:
         raise outdated
     secret_access_key = None
     if context.secret_access_key is not None:
-        prompt = Prompt(PromptKind.PASSWORD, context.access_key_id or "AWS")
+        prompt = Prompt(PromptKind.ACCESS_KEY, context.access_key_id or "AWS")
         secret_access_key = connection.logins.secret(context.secret_access_key, prompt, None)
     return Aws(
         profile=context.profile,

@@ -179,7 +179,7 @@ class Logins:
         )
 
     def forget_refused(self) -> None:
-        """Drop the typed passwords that a login refused, so that they are asked for again."""
+        """Drop the typed passwords that could not be used, so that they are asked for again."""
         self._passwords.forget_refused()
 
     def forget_stored(self) -> None:
@@ -325,4 +325,6 @@ def _refuse_whole_pin(user: str, password: Secret) -> None:
         why = "not used, because it has a colon, which no CloudHSM password has"
     else:
         return
+    if password.source is None:
+        password.was_refused = True
     raise UsageError(f"password of {user}", why, "write only the password")

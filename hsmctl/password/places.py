@@ -23,7 +23,7 @@ from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.secret import Source, SourceKind
+from hsmctl.base.secret import Source, SourceKind, is_stored
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.clusters import ID_PREFIX, every_variant, for_cluster
 from hsmctl.base.settings.entries import ClusterEntry
@@ -84,6 +84,7 @@ class PasswordPlaces(Service):
         return StoredPassword(
             user=user,
             place=real_place(source_text(source)),
+            is_typed=not is_stored(source),
             name_place=self.own_place_command(cluster, user),
             shared_with=(*readers, *self._contexts_elsewhere(user, _comparison_key(source))),
             is_restored=bool(cluster.source_backup_id),

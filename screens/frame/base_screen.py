@@ -33,6 +33,7 @@ from hsmctl.screens.frame.row_filter import RowFilter
 from hsmctl.screens.frame.screen_bars import ScreenBars
 from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.frame.zoom import Zoom
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.commands.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.facts.fleet_state import FleetState
@@ -112,12 +113,19 @@ class BaseScreen(DataScreen):
         self.set_interval(1.0, self.tick)
         if self.own:
             self.reload()
+            self._let_reading_ask()
         self._reloader.begin()
 
     def come_back(self) -> None:
         """Prepare a cached screen for being shown again: end the zoom, and reload outdated or failed data."""
         self._zoom.end()
         self._reloader.come_back()
+        self._let_reading_ask()
+
+    def _let_reading_ask(self) -> None:
+        """Let the read that a key press has just started ask for a password."""
+        if self.own:
+            self.own.allow_asking()
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""
@@ -381,6 +389,7 @@ class BaseScreen(DataScreen):
         """Read the screen's own data again, or ask AWS."""
         if self.own:
             self.reload()
+            self._let_reading_ask()
         else:
             self.hsmctl_app.look(afresh=True)
 
@@ -408,14 +417,15 @@ class BaseScreen(DataScreen):
         if name:
             cluster = self.session.fleet.cluster(name)
         if cluster:
-            self.hsmctl_app.check(cluster, options)
+            self.hsmctl_app.check(cluster, options, may_prompt=True)
         self.navigation.go(SYNC.name, name)
 
     def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check a cluster as `status --all` does, and read the screen's own data again."""
-        self.hsmctl_app.check_everything(cluster, options)
+        self.hsmctl_app.check_everything(cluster, options, may_prompt=True)
         if self.reloads_by_itself:
             self.reload()
+            self._let_reading_ask()
 
     def check_tokens(self, token: ShownToken, arguments: str) -> None:
         """Compare a token with the others of its context. The arguments are those of `sync check`."""
@@ -426,7 +436,7 @@ class BaseScreen(DataScreen):
         except HsmctlError as error:
             self._refuse_check(error)
         else:
-            self.hsmctl_app.check_tokens(token.session, options)
+            allow_asking("compare the tokens", self.hsmctl_app.check_tokens(token.session, options))
 
     def _refuse_check(self, error: HsmctlError) -> None:
         """Show why `:check` was refused, with a suggested `sync check` rewritten as a `:check` line."""

@@ -19,7 +19,7 @@ from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.state.commands.command_list import CHECK, FIX, FLEET, REFRESH, TABS, TOKEN_TABS
+from hsmctl.screens.state.commands.command_list import FIX, FLEET, REFRESH, TABS, TOKEN_TABS
 from hsmctl.screens.state.session.session_group import context_name
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class CommandRunner:
 
         Without an argument, the screen may first swap the command for one that fits the selected row, or refuse it.
 
-        Refresh and Check are also the user's way to retry: both make hsmctl ask again for passwords that were refused.
+        Typed passwords that could not be used are forgotten, so that a command which needs one asks again.
         After a failed MFA code, Refresh asks for a new one and reads everything again. Otherwise, if a cluster's status
         is too old (`old_statuses`), Refresh reads that too.
 
@@ -97,8 +97,7 @@ class CommandRunner:
             command.name == REFRESH.name and screen.fleet.old_statuses
         ):  # reloading the tab alone would leave the status outdated
             screen.hsmctl_app.look(afresh=True)
-        if command.name in (REFRESH.name, CHECK.name):
-            screen.session.connection.logins.forget_refused()
+        screen.session.connection.logins.forget_refused()
         if command.changes or command.form:
             # Cancel any pending move of the cursor, so that the command acts on the row that the user saw.
             screen.table.keep_selection()

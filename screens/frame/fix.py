@@ -260,8 +260,7 @@ def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -
     except HsmctlError as error:
         screen.warn(error_text(error))
         return
-    screen.session.connection.logins.forget_refused()
-    screen.hsmctl_app.check(cluster, replace(options, once=True))
+    screen.hsmctl_app.check(cluster, replace(options, once=True), may_prompt=True)
 
 
 async def _start_lab(screen: DataScreen) -> None:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from textual.geometry import Size
+from textual.worker import Worker
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, TimedOut
@@ -19,6 +20,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.screens.forms.access import takes_new_hosts
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import note_lines
@@ -78,6 +80,7 @@ class OwnData(Generic[Data]):
         self._judge = judge
         self._empty = empty
         self._answered_at: datetime | None = None
+        self._reading: Worker[None] | None = None
         self.value: Data | None = None
         self.at: datetime | None = None
         self.error: HsmctlError | None = None
@@ -86,7 +89,12 @@ class OwnData(Generic[Data]):
     def read(self) -> None:
         """Begin to read; a reading that is still running is dropped."""
         self._screen.verdict.draw(self._banner_lines)
-        self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
+        self._reading = self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
+
+    def allow_asking(self) -> None:
+        """Let the reading that is running ask for a password."""
+        if self._reading:
+            allow_asking(f"read {self._what}", self._reading)
 
     def forget(self) -> None:
         """Drop the last result."""

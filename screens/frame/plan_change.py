@@ -30,6 +30,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.change.rules.shared_inputs import StepAccess
 from hsmctl.change.saving import SavedContext, with_save_advice, with_save_step
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command_list import INITIALIZATION, RESUME
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
@@ -80,6 +81,7 @@ def run_covered(
     """Run a change in the background, and uncover the screen at its end. A plan's fix runs on top of that plan."""
 
     async def run() -> None:
+        allow_asking("prepare the command that you chose")
         try:
             await change(window)
         except HsmctlError as error:
@@ -378,7 +380,8 @@ def _start_in_background(
     app: SessionApp, change: Coroutine[None, None, RunningChange], awaited: asyncio.Future[RunningChange] | None = None
 ) -> None:
     """Apply a change in the background, whatever screen is shown."""
-    app.run_worker(_show_result(app, change, awaited), group=_OPERATIONS)
+    applying = app.run_worker(_show_result(app, change, awaited), group=_OPERATIONS)
+    allow_asking("continue the plan that you applied", applying)
 
 
 async def _show_result(

@@ -37,6 +37,7 @@ from hsmctl.screens.state.commands.command_list import (
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.screens.state.words.problem_count import problem_count
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 
@@ -91,12 +92,13 @@ class ScreenBars:
         self._update_strip()
 
     def _update_strip(self) -> None:
-        """Show the running operations above the key line; the widget exists only while there are any."""
+        """Show running operations and stopped checks above the key line; the widget exists only while there are any."""
         screen = self._screen
         app = screen.hsmctl_app
         runs = [run for member in app.sessions.members for run in member.running]
         commands = app.background_commands.titles
-        if not (runs or commands):
+        notice = self._stopped_checks_notice()
+        if not (runs or commands or notice):
             if self._strip:
                 self._strip.remove()
                 self._strip = None
@@ -108,7 +110,22 @@ class ScreenBars:
 
             self._strip = OperationStrip()
             screen.mount(self._strip, before=self.key_line)
-        self._strip.show_running(runs, commands, screen.session.connection.clock.now())
+        self._strip.show_running(runs, commands, screen.session.connection.clock.now(), notice)
+
+    def _stopped_checks_notice(self) -> Spans:
+        """Say why checks have stopped, and how to go on. The cluster on the screen comes first."""
+        screen = self._screen
+        stopped = [entry for member in screen.hsmctl_app.sessions.members for entry in member.stopped_checks]
+        if not stopped:
+            return ()
+        cluster, why = min(stopped, key=lambda entry: entry[0] != screen.cluster)
+        subject = "Checks"
+        key = self._menu.shortcut(CHECK) if CHECK in screen.commands else f":{CHECK.name}"
+        if cluster != screen.cluster:
+            subject = f"Checks of {cluster_name(cluster)}"
+            key = f":{CHECK.name} {cluster.cluster_id}"
+        text = f" {subject} stopped because {why}. "
+        return sign(Mark.ATTENTION), (text, TextRole.PLAIN), (key, TextRole.KEY), (" checks now.", TextRole.PLAIN)
 
 
 def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:

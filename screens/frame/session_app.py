@@ -25,6 +25,7 @@ from textual.worker import Worker
 from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.background.background_commands import BackgroundCommands
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.fleet_state import FleetState
@@ -36,6 +37,7 @@ from hsmctl.screens.state.settings.followed_settings import adds_prompt, read_sa
 from hsmctl.screens.state.settings.preferences import Preferences, PreferencesFile, usable_interval
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.shell_commands import for_shell
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.base_app import BaseApp
 
 if TYPE_CHECKING:
@@ -248,18 +250,22 @@ class SessionApp(BaseApp[None]):
                 self.check_tokens(session)
         self.look()
 
-    def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
-        """Check a cluster in the background."""
+    def check(self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False) -> None:
+        """Check a cluster in the background. `may_prompt` is only for a check that the operator has asked for."""
         session = self.sessions.of(cluster) or self.session
-        self._start_worker(partial(session.check, cluster, options), "check")
+        checking = self._start_worker(partial(session.check, cluster, options), "check")
+        if may_prompt:
+            allow_asking(f"check the keys of {cluster_name(cluster)}", checking)
 
     def check_everything(
-        self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = True
+        self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False
     ) -> Worker[None]:
         """Read all that `status --all` reads of a cluster, in the background; return the worker of the checks."""
         session = self.sessions.of(cluster) or self.session
         check = partial(self._check_with_saved_settings, session, cluster, options, may_prompt=may_prompt)
         checking = self._start_worker(check, "check")
+        if may_prompt:
+            allow_asking(f"check the keys of {cluster_name(cluster)}", checking)
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
 
@@ -267,14 +273,14 @@ class SessionApp(BaseApp[None]):
         """Run `check_everything`, but leave out the sync check if a password would have to be typed."""
         session = self.sessions.of(cluster) or self.session
         if not session.would_ask_password(cluster):
-            return self.check_everything(cluster, may_prompt=False)
+            return self.check_everything(cluster)
         checking = self._start_worker(partial(session.check_hosts, cluster), "check")
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
 
-    def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> None:
+    def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> Worker[None]:
         """Compare the tokens of a context in the background."""
-        self._start_worker(partial(session.check_tokens, options), "check")
+        return self._start_worker(partial(session.check_tokens, options), "check")
 
     def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""

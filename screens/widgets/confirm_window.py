@@ -38,6 +38,7 @@ from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
 from hsmctl.change.rules.plan_checks import distinct_checks, fold_checks, loss_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.commands.plan_offer import PlanFix, PlanOffer
 from hsmctl.screens.state.facts.step_counter import has_phases, numbered_rows, rows_by_phase
 from hsmctl.screens.state.words.capitals import capital
@@ -679,6 +680,7 @@ class ConfirmWindow(Window[Plan | None]):
         """Run a task in the background and show its error. Nothing happens while another task is running."""
 
         async def run() -> None:
+            allow_asking("check the plan")
             try:
                 await work()
             except HsmctlError as error:

@@ -24,6 +24,7 @@ from textual.widgets import Button, Static
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer, Layout
 from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.marks import Mark
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.background.background_threads import start, wait_for
 from hsmctl.screens.state.settings.typed_settings import shell_line
 from hsmctl.screens.state.words.window_wording import WindowWording
@@ -228,6 +229,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
     @work(group="send", exclusive=True, exit_on_error=True, description="")
     async def send(self) -> None:
         """Validate the values, run the command on a thread, and close with its result."""
+        allow_asking(f"run hsmctl {' '.join(self._form.path)}")
         try:
             self._fields.form.check(self.entered)
             if self._allowed and not await self._allowed():

@@ -15,7 +15,7 @@ from hsmctl.screens.state.commands.command_list import OPERATION
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.step_counter import counted_steps, current_step
 from hsmctl.screens.state.words.capitals import capital
-from hsmctl.screens.widgets.column import align_left_and_right, cut_text
+from hsmctl.screens.widgets.column import align_left_and_right, cut_text, wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.glyph import Spans, TextRole, sign
 from hsmctl.screens.widgets.header import KeyLine
@@ -27,15 +27,21 @@ _USUAL_TITLE_WIDTH = 28
 
 
 class OperationStrip(Detail):
-    """A line for each running operation or command. It exists only while there is one, and has no timer."""
+    """A line for each running operation or command, or a notice. It exists only while there is one."""
 
-    def show_running(self, runs: Sequence[RunningChange], commands: Sequence[str], now: datetime) -> None:
-        """Show operations, and the commands whose window was closed."""
-        self.draw(lambda room: strip_lines(runs, commands, now, room.width))
+    _has_operations = False
+
+    def show_running(
+        self, runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, notice: Spans
+    ) -> None:
+        """Show operations, and the commands whose window was closed; without any, the notice."""
+        self._has_operations = bool(runs or commands)
+        self.draw(lambda room: strip_lines(runs, commands, now, room.width) or wrap_spans(notice, room.width))
 
     def on_click(self) -> None:
         """Open the list of operations."""
-        self.post_message(KeyLine.Chosen(OPERATION))
+        if self._has_operations:
+            self.post_message(KeyLine.Chosen(OPERATION))
 
 
 def strip_lines(runs: Sequence[RunningChange], commands: Sequence[str], now: datetime, width: int) -> list[Spans]:

@@ -2,6 +2,7 @@
 
 On the command line, services prompt at the terminal through `connection.ask`. The UI sets that to the function from
 `password_asker`, which opens this window and blocks the service's thread until it closes.
+`state/background/asking.py` says which work may ask.
 """
 
 from __future__ import annotations
@@ -13,11 +14,13 @@ from typing import Any, ClassVar
 from textual.app import App, ComposeResult
 from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
+from textual.worker import active_worker
 
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
+from hsmctl.screens.state.background.asking import NotAsked, permit_of
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
@@ -25,6 +28,8 @@ from hsmctl.screens.widgets.window import Frame, Window
 
 OPEN_SECONDS = 120.0
 """The time after which an unanswered window closes as if it were cancelled."""
+_SIGN_IN = (PromptKind.MFA_CODE, PromptKind.ACCESS_KEY)
+"""Any work may ask for these, because nothing can be shown without them."""
 
 
 class PasswordWindow(Window[Secret | None]):
@@ -37,8 +42,9 @@ class PasswordWindow(Window[Secret | None]):
         Binding("ctrl+j", "submit", "submit", show=False),
     ]
 
-    def __init__(self, prompt: Prompt) -> None:
+    def __init__(self, prompt: Prompt, purpose: str) -> None:
         super().__init__()
+        self._purpose = purpose
         self._prompt = prompt
         self._first: Secret | None = None
         """The first entry of a new password."""
@@ -54,8 +60,9 @@ class PasswordWindow(Window[Secret | None]):
         self._note = Static(content([((note, TextRole.MUTED),)]))
 
     def compose(self) -> ComposeResult:
-        """Lay out the masked input and a note."""
+        """Lay out what the password is for, the masked input and a note."""
         with Frame(self._title, ("^j submit", "esc cancel")):
+            yield Static(content([((f"Needed to {self._purpose}.", TextRole.PLAIN),)]))
             yield self._typed
             yield self._note
 
@@ -111,12 +118,27 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
     # The window takes a new password twice, so the service's own second prompt is answered from here.
     repeated: dict[str, Secret] = {}
 
+    def show_window(prompt: Prompt, purpose: str) -> Secret | None:
+        answer: Future[Secret | None] = Future()
+        app.call_from_thread(app.push_screen, PasswordWindow(prompt, purpose), answer.set_result)
+        return answer.result()
+
+    def ask_if_allowed(prompt: Prompt) -> Secret | None:
+        if prompt.kind in _SIGN_IN:
+            return show_window(prompt, "sign in to AWS")
+        # On the event loop, because this thread can be ahead of the code that gives the permit.
+        permit = app.call_from_thread(permit_of, active_worker.get(None))
+        if permit is None:
+            raise NotAsked(prompt)
+        password = None if prompt in permit.declined else show_window(prompt, permit.purpose)
+        if password is None:
+            permit.declined.add(prompt)
+        return password
+
     def ask(prompt: Prompt) -> Secret:
         if prompt in repeated:
             return repeated.pop(prompt)
-        answer: Future[Secret | None] = Future()
-        app.call_from_thread(app.push_screen, PasswordWindow(prompt), answer.set_result)
-        password = answer.result()
+        password = ask_if_allowed(prompt)
         if prompt.kind is PromptKind.MFA_CODE:
             if password is None:
                 raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")

@@ -24,7 +24,7 @@ FORM = Form(path=("key", "generate"), title="Generate key", help="", fields=(), 
 WINDOWS = {
     "AllowWindow": lambda app: AllowWindow(app.session.arming, "lab"),
     "FormWindow": lambda _: FormWindow(FORM, {}, lambda _: FormAnswer()),
-    "PasswordWindow": lambda _: PasswordWindow(Prompt(PromptKind.PASSWORD, "admin")),
+    "PasswordWindow": lambda _: PasswordWindow(Prompt(PromptKind.PASSWORD, "admin"), "check the plan"),
     "QuitWindow": lambda _: QuitWindow((), ("key generate",)),
     "ReasonWindow": lambda _: ReasonWindow("Release the hold", (), "Release", "it is replaced"),
     "StopWindow": lambda app: stop_window(app.session),

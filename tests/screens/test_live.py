@@ -431,7 +431,7 @@ async def test_the_time_at_a_prompt_does_not_put_off_the_next_check():
     cluster = session.fleet.cluster(CLUSTER)
     await session.check_everything(cluster)
     world.clock.sleep(4 * AWS_EVERY)
-    assert session.clusters_due_for_full_check(None) == [cluster]
+    assert session.clusters_due_for_full_check(None) == [session.fleet.cluster(CLUSTER)]
 
 
 @pytest.mark.parametrize("is_suspended", [True, False])

@@ -20,7 +20,7 @@ from hsmctl.lab_client.values import LabFault
 from hsmctl.password.passwords import Passwords
 from hsmctl.screens.client_shell import ssh_command
 from hsmctl.screens.frame.command_form import typed_values
-from hsmctl.screens.state.background.background_threads import start, wait_for
+from hsmctl.screens.state.background.background_threads import wait_for
 from hsmctl.screens.state.commands.command_list import ADD
 from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.widgets.detail import fact_lines
@@ -107,7 +107,7 @@ async def test_a_slip_in_a_new_password_is_corrected_in_its_window():
     async with opened() as stage:
         ask = password_asker(stage.app)
         connection = World().hsmctl(ask=ask)
-        answer = start(lambda: connection.use(Passwords).prompt_for_new("bob", None))
+        answer = await stage.start_requested(lambda: connection.use(Passwords).prompt_for_new("bob", None))
         await stage.sees("New password of bob")
         burst(stage, "abc\r")
         await stage.sees("8 to 32")

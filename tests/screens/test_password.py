@@ -9,7 +9,6 @@ from support.screens.stage import Stage, opened
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.widgets import password_window
 from hsmctl.screens.widgets.password_window import password_asker
 from hsmctl.screens.widgets.result_window import ResultWindow
@@ -41,7 +40,7 @@ async def test_the_window_closes_when_its_time_is_over_and_takes_no_other_with_i
     monkeypatch.setattr(password_window, "OPEN_SECONDS", 0.05)
     answers = []
     async with opened() as stage:
-        lower = password_window.PasswordWindow(Prompt(PromptKind.PASSWORD, "ops_cu"))
+        lower = password_window.PasswordWindow(Prompt(PromptKind.PASSWORD, "ops_cu"), "check the plan")
         stage.app.push_screen(lower, answers.append)
         await stage.app.push_screen(upper := ResultWindow("Result", []))
         await stage.pilot.pause(0.1)
@@ -50,11 +49,11 @@ async def test_the_window_closes_when_its_time_is_over_and_takes_no_other_with_i
         await stage.until(lambda: answers == [None], "the refusal")
 
 
-async def _asked(stage: Stage) -> asyncio.Task[Secret]:
+async def _asked(stage: Stage) -> asyncio.Future[Secret]:
     """Ask for a password as a service does, and wait until the window is open."""
     ask = password_asker(stage.app)
-    asking = asyncio.create_task(call(lambda: ask(Prompt(PromptKind.PASSWORD, "ops_cu"))))
+    asking = await stage.start_requested(lambda: ask(Prompt(PromptKind.PASSWORD, "ops_cu")))
     while len(stage.app.screen_stack) == 1:
         await stage.pilot.pause()
     await stage.pilot.pause()
-    return asking
+    return asyncio.wrap_future(asking)

@@ -20,6 +20,7 @@ from textual.geometry import Size
 from hsmctl.screens.frame.ageing import HISTORY
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import AWS_EVERY
+from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.widgets.table import Table
 
 pytestmark = pytest.mark.extended
@@ -110,6 +111,17 @@ async def test_an_open_ui_shows_the_same_facts_as_a_new_one(job, folder):
         in_new_ui = await shown_facts(stage, world)
     differences = list(unified_diff(in_open_ui, in_new_ui, "open", "new", n=0, lineterm=""))
     assert not differences, "\n".join(differences)
+
+
+async def test_a_check_covers_an_hsm_that_was_listed_after_the_check_fell_due(folder):
+    world = Job("nothing", ()).prepare(folder)
+    session = ContextSession(world.hsmctl(folder=world.folder / "monitor"), lambda _: None)
+    await session.look()
+    due_cluster = session.fleet.cluster("orders")
+    perform(world, "cluster up orders --hsms 4 --confirm orders")
+    await session.look()
+    await session.check(due_cluster)
+    assert len(session.fleet.check(due_cluster).hsm_ids) == 4
 
 
 async def test_every_tick_ages(folder):

@@ -63,7 +63,7 @@ def test_aws_is_left_alone_only_where_no_setting_speaks_of_it(settings, only_tok
 
 
 async def test_a_context_with_one_token_opens_on_its_keys_and_never_asks_aws() -> None:
-    _, connection = without_aws(DEV)
+    _, connection = without_aws(replace(DEV, password=Source(SourceKind.COMMAND, ("echo", "123456"))))
     async with staged(connection, every=NEVER, start_on="overview") as stage:
         await stage.sees("soft › dev", "desk-key", "All passed the rules for keys", "Covers all 2 keys")
         assert "every HSM" not in stage.text
@@ -180,3 +180,11 @@ def test_wrong_aws_settings_stop_neither_changes_nor_checks_of_tokens(tmp_path: 
     assert (list(connection.operations.all()), connection.aws_requests) == ([], 0)
     with pytest.raises(UsageError, match="localhost"):
         connection.account.clusters()
+
+
+async def test_the_only_token_waits_for_a_key_if_its_pin_must_be_typed() -> None:
+    _, connection = without_aws(DEV)
+    async with staged(connection, every=NEVER, start_on="overview") as stage:
+        await stage.sees("enter asks for its PIN")
+        await stage.press("enter")
+        await stage.sees("desk-key")

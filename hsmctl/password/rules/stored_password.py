@@ -39,6 +39,7 @@ class StoredPassword:
     user: str
     place: str = ""
     """The place that the context reads; empty for a prompt or a command."""
+    is_typed: bool = False
     name_place: str = ""
     """The command that sets another place for this cluster alone; empty if the readers are unknown."""
     shared_with: tuple[str, ...] = ()
@@ -90,6 +91,8 @@ class StoredPassword:
             return Fix(says=f"replace the password in {self.change.place} with the pending one beside it")
         if self.moved_to:
             return Fix(command=fill_blank(self.name_place, PASSWORD_SOURCE, self.moved_to))
+        if self.is_typed:
+            return Fix(says=f"type the current password of {self.user} at the next check")
         if self.shared_with:
             return self._own_place_fix(f"the current password of {self.user}")
         if not self.name_place:

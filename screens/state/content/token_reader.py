@@ -1,7 +1,7 @@
 """Reads the description of each PKCS#11 token for the Tokens screen, without risking a locked user.
 
 Tokens that get their PIN from the same source are opened one after another. If one refuses the PIN, it is not tried on
-the others. The screen asks `needs_typing` first, so that no PIN prompt opens unasked.
+the others. The screen leaves out a token that `needs_typing`.
 """
 
 from __future__ import annotations
@@ -61,6 +61,7 @@ class TokenReader:
                 return await call(partial(_describe_token, token.session.connection, token.name))
             except PinError:
                 self._refused[source] = token.name
+                token.session.opened_tokens.discard(token.name)
                 raise
 
 

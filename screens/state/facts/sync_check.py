@@ -34,6 +34,11 @@ class CheckOptions(SyncRequest):
     once: bool = False
     """Whether the check is the next step of a problem, and was not typed."""
 
+    @property
+    def skips_keys(self) -> bool:
+        """Whether they ask for a check that lists no keys."""
+        return self.via in ("control", "host")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncCheck:
@@ -95,7 +100,7 @@ class SyncCheck:
     @property
     def skips_keys(self) -> bool:
         """Return whether the options asked for a check that lists no keys."""
-        return self.options is not None and self.options.via in ("control", "host")
+        return self.options is not None and self.options.skips_keys
 
     @property
     def has_missed_keys(self) -> bool:

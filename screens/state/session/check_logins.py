@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.connection import Connection
+from hsmctl.screens.state.background.asking import NotAsked
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
@@ -41,12 +43,29 @@ def may_check_unasked(connection: Connection, cluster: Cluster) -> bool:
     return not needs_typed_password(connection, cluster)
 
 
-def may_repeat_unasked(connection: Connection, cluster: Cluster, *, needs_operator: bool) -> bool:
-    """Return whether the UI may repeat a check, which reads its stored passwords anew.
+def why_not_repeated(connection: Connection, cluster: Cluster, *, needs_operator: bool) -> str:
+    """Return why the UI may not repeat a check, which reads its stored passwords anew; empty if it may.
 
     After a refusal (`needs_operator`) it may if no password is typed: the refused value is not sent again, and the
     check passes once the store has the current one.
     """
+    if needs_operator and needs_typed_password(connection, cluster):
+        return "a password must be typed"
     if connection.logins.asking_clusters & {cluster.cluster_id, ""}:
-        return False
-    return not (needs_operator and needs_typed_password(connection, cluster))
+        return "a password store may prompt"
+    return ""
+
+
+def collect_typed_passwords(connection: Connection, cluster_id: str) -> bool:
+    """Ask for the typed passwords of a check that are not at hand; return False if this work may not ask."""
+    logins = connection.logins
+    logins.forget_refused()
+    for user in logins.named_users(cluster_id):
+        try:
+            if not logins.find(cluster_id, user).is_stored:
+                logins.get(cluster_id, user)
+        except NotAsked:
+            return False
+        except HsmctlError:  # the check reports it, and lists the keys of the other users
+            continue
+    return True

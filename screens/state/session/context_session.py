@@ -36,10 +36,15 @@ from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.settings.tokens import has_only_tokens
 from hsmctl.connection import Connection
-from hsmctl.screens.state.background.background_threads import call, stream
+from hsmctl.screens.state.background.background_threads import call, start, stream, wait_for
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.session.arming import Arming
-from hsmctl.screens.state.session.check_logins import may_check_unasked, may_repeat_unasked, needs_typed_password
+from hsmctl.screens.state.session.check_logins import (
+    collect_typed_passwords,
+    may_check_unasked,
+    needs_typed_password,
+    why_not_repeated,
+)
 from hsmctl.screens.state.session.status_reads import (
     check_hosts,
     finished_operation_ids,
@@ -144,6 +149,8 @@ class ContextSession:
         """The ids of the clusters for which a check of everything was begun."""
         self._hosts_checked_ids: set[str] = set()
         """The ids of the clusters whose client hosts were checked."""
+        self._awaiting_password_ids: set[str] = set()
+        """The ids of the clusters whose last check was left out, because it could not ask for a password."""
         self._publish = publish
         self._followed_settings = FollowedSettings()
         self.epoch = 0
@@ -474,6 +481,8 @@ class ContextSession:
         A check with `options.once` is the suggested next step of a problem, and is listed in `fleet.step_checks` so
         that the step shows as running. In the lab, a check during which the epoch rose is repeated.
         """
+        if not await self._collect_passwords(cluster, options):
+            return
         if options is None and self.fleet.check(cluster).running and self.fleet.check(cluster).options is None:
             return
         step_ids = {cluster.cluster_id} if options and options.once else set()
@@ -486,6 +495,21 @@ class ContextSession:
         if self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
             without_key_use = options and replace(options, deep=False)
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster, without_key_use)
+
+    async def _collect_passwords(self, cluster: Cluster, options: CheckOptions | None) -> bool:
+        """Ask for a check's passwords right after the key press, and return whether the check is to run.
+
+        A check that may not ask is left out, because it would store a failure that is not the cluster's.
+        """
+        if options and (options.skips_keys or options.names):
+            return True
+        if self._has_hosts_to_check(cluster) and needs_typed_password(self.connection, cluster):
+            collecting = start(partial(collect_typed_passwords, self.connection, cluster.cluster_id))
+            if not await wait_for(collecting):
+                self._awaiting_password_ids.add(cluster.cluster_id)
+                return False
+        self._awaiting_password_ids.discard(cluster.cluster_id)
+        return True
 
     async def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
         """Check keys, users and client hosts, as `status --all` does, and note when that is due again."""
@@ -517,20 +541,33 @@ class ContextSession:
         if shown and not changing_ids and self._may_get_first_check(shown):
             due_ids.add(shown.cluster_id)
         clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in due_ids]
-        return [cluster for cluster in clusters if cluster.state.in_service and self._may_repeat(cluster)]
+        return [cluster for cluster in clusters if cluster.state.in_service and not self._why_not_repeated(cluster)]
 
-    def _may_repeat(self, cluster: Cluster) -> bool:
-        return may_repeat_unasked(self.connection, cluster, needs_operator=self.fleet.check(cluster).needs_operator)
+    def _needs_operator(self, cluster: Cluster) -> bool:
+        return cluster.cluster_id in self._awaiting_password_ids or self.fleet.check(cluster).needs_operator
+
+    def _why_not_repeated(self, cluster: Cluster) -> str:
+        return why_not_repeated(self.connection, cluster, needs_operator=self._needs_operator(cluster))
+
+    @property
+    def _repeated_clusters(self) -> list[Cluster]:
+        """The clusters whose checks have begun, and should go on by themselves."""
+        if self.conveniences.free_reads:
+            return []
+        cluster_ids = self._repeat_at.keys() | self._awaiting_password_ids
+        return [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in cluster_ids]
+
+    @property
+    def stopped_checks(self) -> list[tuple[Cluster, str]]:
+        """The clusters whose checks wait for the operator, each with the reason."""
+        return [(cluster, why) for cluster in self._repeated_clusters if (why := self._why_not_repeated(cluster))]
 
     @property
     def checks_state(self) -> str:
         """`stopped` or `paused` if checks that have begun are not being repeated; else empty."""
-        clusters = [cluster for cluster in self.fleet.clusters or () if cluster.cluster_id in self._repeat_at]
-        if not clusters or self.conveniences.free_reads:
-            return ""
-        if not all(map(self._may_repeat, clusters)):
+        if self.stopped_checks:
             return "stopped"
-        return "" if self.has_focus else "paused"
+        return "paused" if self._repeated_clusters and not self.has_focus else ""
 
     def _may_get_first_check(self, cluster: Cluster) -> bool:
         """Return whether `check_everything` has never run for the cluster, and may log in without being asked to."""
@@ -544,8 +581,7 @@ class ContextSession:
         A password that has worked is kept. That is assumed if `check_everything` has finished (the cluster is in
         `_repeat_at`), and no login was refused or left without a password (`needs_operator`).
         """
-        check = self.fleet.check(cluster)
-        was_entered = cluster.cluster_id in self._repeat_at and not check.needs_operator
+        was_entered = cluster.cluster_id in self._repeat_at and not self._needs_operator(cluster)
         return not was_entered and needs_typed_password(self.connection, cluster)
 
     @property
@@ -596,7 +632,7 @@ class ContextSession:
             is_recent = self.fleet.read_at and self.connection.clock.now() - self.fleet.read_at < _RECENT
             if self.fleet.unread_runs or not is_recent:  # with an old list of HSMs, a client host would seem outdated
                 await self._read_clusters()
-                cluster = self.fleet.cluster(cluster.cluster_id) or cluster
+            cluster = self.fleet.cluster(cluster.cluster_id) or cluster  # also if a refresh has just listed it
             began = self.connection.clock.now()
             async for latest in run_check(self.connection, cluster, check, options or CheckOptions()):
                 check = replace(latest, began=began)

@@ -26,6 +26,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.settings.editor import edit_config
 from hsmctl.base.settings.loader import config_path
 from hsmctl.base.text_format import printable
+from hsmctl.screens.state.background.asking import allow_asking
 from hsmctl.screens.state.background.background_threads import start, wait_for
 from hsmctl.screens.views.first_start.panels import SetupWanted, key_line
 from hsmctl.screens.widgets.column import wrap_text
@@ -173,6 +174,7 @@ class SetupScreen(Screen[str | HsmctlError]):
 
         If it fails before a context exists, the context is saved without signing in, unless IAM denied the request.
         """
+        allow_asking("test the new context")
         try:
             await wait_for(start(self._run_service))
         except Interrupted:  # the app is closing

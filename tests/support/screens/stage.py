@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -20,6 +21,8 @@ from textual.worker import Worker, WorkerCancelled
 from hsmctl.base.settings import Context
 from hsmctl.connection import Connection
 from hsmctl.screens.app import HsmctlApp
+from hsmctl.screens.state.background.asking import allow_asking
+from hsmctl.screens.state.background.background_threads import start
 
 NEVER = 3_600.0
 """A refresh interval longer than any test, in seconds."""
@@ -93,6 +96,15 @@ class Stage:
         await self.pilot.press("colon")
         self.app.post_message(Paste(line))
         await self.pilot.press("enter")
+
+    async def start_requested(self, work: Callable[[], Any]) -> Future[Any]:
+        """Start work on a thread that may ask for passwords, as a key press does."""
+
+        async def begin() -> Future[Any]:
+            allow_asking("run the test")
+            return start(work)
+
+        return await self.app.run_worker(begin).wait()
 
     async def until(self, reached: Callable[[], object], what: object) -> None:
         """Wait until a condition is true; `what` names it in the error."""
