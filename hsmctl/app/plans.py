@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
     from hsmctl.change.operations import Playbook
     from hsmctl.change.rules.client_options import ClientOptions
+    from hsmctl.change.rules.new_settings import NewSettings
     from hsmctl.change.rules.operation import Operation
     from hsmctl.change.rules.plan import Plan
     from hsmctl.cli.session import Session
@@ -131,7 +132,7 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
     from hsmctl.cluster.guards import Guards
 
     playbook = saving_playbook(
-        connection.use(getattr(import_module(module), name)).playbook(), connection.use_new_settings
+        connection.use(getattr(import_module(module), name)).playbook(), partial(_use_saved_settings, connection)
     )
     return replace(
         playbook,
@@ -139,6 +140,13 @@ def playbook_of(connection: Connection, noun: str) -> Playbook:
         surroundings=connection.surroundings,
         afterwards=partial(_recheck, connection),
     )
+
+
+def _use_saved_settings(connection: Connection, new: NewSettings) -> None:
+    """Apply the settings that a step has saved. The next step may still have to test a typed password."""
+    from hsmctl.access.password_proofs import PasswordProofs
+
+    connection.use_new_settings(new, keep=[PasswordProofs])
 
 
 def _recheck(connection: Connection, plan: Plan) -> None:

@@ -21,7 +21,7 @@ that are open already, and such an adapter keeps the settings of the connection 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -125,11 +125,17 @@ class Connection:
         for name in outdated:
             vars(self).pop(name, None)
 
-    def use_new_settings(self, new: NewSettings | None) -> None:
-        """Apply the settings that a plan adds to the context, without saving them."""
+    def use_new_settings(self, new: NewSettings | None, *, keep: Collection[type[Service]] = ()) -> None:
+        """Apply the settings that a plan adds to the context, without saving them.
+
+        Args:
+            keep: The services that are not dropped, because they carry something from one step to the next.
+        """
         from hsmctl.change.saving import context_with
 
+        kept_services = {kind: self.use(kind) for kind in keep}
         self.use_settings(replace(self.settings, context=context_with(self.context, new)))
+        self._parts.update(kept_services.items())
 
     def _copy(self) -> Connection:
         clone = copy(self)

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 from support.access.approval_files import write_bundle, write_key
+from support.routine.jobs import Job
 from support.screens.stage import opened, staged
 from support.world import HSMS, World
 from textual.widgets import Input
 
+from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.base.errors import Unreachable
 from hsmctl.screens.widgets.form_window import FormWindow
 
@@ -103,3 +105,17 @@ async def test_without_a_client_host_it_says_what_is_missing() -> None:
         await stage.press("u")
         await stage.settle()
         await stage.sees("?")
+
+
+async def test_a_typed_password_is_tested_although_the_step_before_saves_settings(tmp_path, monkeypatch) -> None:
+    world = Job("nothing", ()).prepare(tmp_path)
+    monkeypatch.setenv("HSMCTL_CONFIG", str(world.folder / "config.toml"))
+    async with staged(world.hsmctl(), (120, 40), start_on="overview") as stage:
+        await stage.enter("arm")
+        await stage.enter("user create bea --role crypto-user")
+        await stage.sees("New password of bea", "as a crypto user")
+        for field in stage.app.screen.query(Input):
+            field.value = "correct horse"
+        await stage.pilot.press("ctrl+j")
+        await stage.until(lambda: any(run.ended for run in stage.app.session.fleet.runs), "the end of the plan")
+        assert stage.app.session.fleet.runs[0].results[PASSWORD_TEST] == LOGIN_WORKS
