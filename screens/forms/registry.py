@@ -23,12 +23,15 @@ from hsmctl.screens.forms.key_use import request_certificate, sign, verify
 from hsmctl.screens.forms.key_wrap import unwrap_key, wrap_key
 from hsmctl.screens.forms.new_key import derive_secret, generate_key, import_key
 from hsmctl.screens.forms.picks import with_picks
+from hsmctl.screens.forms.prerequisites import import_certificate, restore_test, sign_manifest
 from hsmctl.screens.state.words.window_wording import with_fields_named
 
 JOBS: Mapping[tuple[str, ...], Job] = {
+    ("backup", "drill"): restore_test,
     ("client", "add"): add_client,
     ("cluster", "up"): cluster_up,
     ("hsm", "add"): add_hsm,
+    ("key", "cert", "import"): import_certificate,
     ("key", "csr"): request_certificate,
     ("key", "decrypt"): encrypt_or_decrypt,
     ("key", "delete"): change_whole_keys,
@@ -49,6 +52,7 @@ JOBS: Mapping[tuple[str, ...], Job] = {
     ("key", "unwrap"): unwrap_key,
     ("key", "verify"): verify,
     ("key", "wrap"): wrap_key,
+    ("recovery", "manifest"): sign_manifest,
     ("sync", "diff"): compare,
     ("user", "create"): create_user,
 }

@@ -40,6 +40,7 @@ from hsmctl.screens.state.settings.typed_settings import TypedSettings, shell_li
 from hsmctl.screens.state.words.plan_wording import failed_check_fixes
 from hsmctl.screens.state.words.window_wording import WindowWording
 from hsmctl.screens.widgets.answer_text import answer_lines
+from hsmctl.screens.widgets.facts import muted_lines
 from hsmctl.screens.widgets.form_window import FormAdvice, FormWindow
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.result_window import ResultWindow
@@ -180,6 +181,7 @@ _RESULT_NAMES: dict[tuple[str, ...], tuple[str, str]] = {
     ("client", "add"): ("clients", "host"),
 }
 """By command: the table that lists its result, and the field with the name of that row."""
+_OTHER_CERTIFICATES = "This lists only stored certificates. Overview also counts those of the cluster and its clients."
 _WINDOW_WIDTH = 110
 _FRAME_WIDTH = 6
 _APPROVAL = "bundle"
@@ -529,7 +531,10 @@ def show_answer(screen: BaseScreen, form: Form, answer: FormAnswer) -> None:
     title = form.title
     if answer.code and not answer.summary:
         title += f" · exit {answer.code}"
-    lines = answer_lines(answer, min(screen.size.width, _WINDOW_WIDTH) - _FRAME_WIDTH)
+    width = min(screen.size.width, _WINDOW_WIDTH) - _FRAME_WIDTH
+    lines = list(answer_lines(answer, width))
+    if screen.cluster and form.path == ("key", "cert", "list"):
+        lines += muted_lines(_OTHER_CERTIFICATES, width)
     screen.app.push_screen(ResultWindow(title, lines, document=answer.summary.document if answer.summary else ""))
 
 

@@ -6,11 +6,11 @@ its own, whose names and keys take precedence.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from hsmctl.screens.frame.data_screen import DataScreen
-from hsmctl.screens.frame.unavailable_command import why_unavailable
+from hsmctl.screens.frame.unavailable_command import reachable_commands, why_unavailable
 from hsmctl.screens.state.commands.command import Offer, UiCommand, keycaps, uses_aws
 from hsmctl.screens.state.commands.command_list import BACKUPS, COMMON, FLEET, LAB, OTHER_SCREENS, TIMELINE
 from hsmctl.screens.widgets.header import KeyLine
@@ -72,7 +72,15 @@ class CommandMenu:
 
         screen = self._screen
         groups = grouped_actions(self.offers(), screen.opened_by, screen.target_name, screen.why_unfit)
-        self._open_groups(f"Actions · {screen.target_name or screen.opened_by.title}", groups)
+        self._open_groups(f"Actions · {screen.target_name or screen.opened_by.title}", groups, self._forms_elsewhere)
+
+    def _forms_elsewhere(self) -> list[Offer]:
+        """Return the forms of other screens that `:` opens here too. This imports all screens."""
+        screen = self._screen
+        if screen.cluster is None:
+            return []
+        others = (command for command in reachable_commands(screen.commands, screen) if command not in screen.commands)
+        return [Offer(command, (), why_unavailable(command, screen)) for command in others if command.form]
 
     def open_other_screens(self) -> None:
         """Open the menu of the screens that have no tab."""
@@ -85,11 +93,14 @@ class CommandMenu:
         """Open a menu of these commands."""
         self._open_groups(title, {"": offers})
 
-    def _open_groups(self, title: str, groups: Mapping[str, Sequence[Offer]]) -> None:
+    def _open_groups(
+        self, title: str, groups: Mapping[str, Sequence[Offer]], elsewhere: Callable[[], list[Offer]] = list
+    ) -> None:
         from hsmctl.screens.widgets.actions_window import ActionsWindow
 
         self._screen.table.keep_selection()
-        self._screen.app.push_screen(ActionsWindow(title, groups, partial(self._run_chosen, self._screen.target_name)))
+        run = partial(self._run_chosen, self._screen.target_name)
+        self._screen.app.push_screen(ActionsWindow(title, groups, run, elsewhere))
 
     def _run_chosen(self, target_name: str | None, command: UiCommand) -> None:
         """Run the command chosen in a menu, unless it is a form or change and the selected row has changed."""

@@ -107,6 +107,8 @@ def read_line(line: str, own_commands: Sequence[UiCommand], screen: CommandTarge
         context_options = match[0]
     name, _, arguments = line.removeprefix(context_options).partition(" ")
     commands = reachable_commands(own_commands, screen)
+    if whole_line_match := _find_exact_command(line, commands):  # an alias can have two words
+        return whole_line_match, ""
     arguments = arguments.strip()
     exact_match = _find_exact_command(name, commands)
     words = [name, *arguments.split()]

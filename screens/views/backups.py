@@ -54,7 +54,7 @@ DELETE = form_command("delete_backup", "delete a backup; it can be undeleted for
 )
 _HOW_TAKEN: Spans = ((" AWS backs up daily and when an HSM is added or removed, never on request.", TextRole.MUTED),)
 DRILL = form_command("drill", "restore a backup into a temporary cluster and compare it", "backup", "drill")._replace(
-    key="T", label="test restore"
+    key="T", label="restore test", aliases=("restore test",)
 )
 RESTORE = UiCommand(
     name="restore", help="restore the backup to a new cluster", key="N", takes=ArgumentKind.BACKUP, changes=True

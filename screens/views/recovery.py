@@ -45,7 +45,12 @@ from hsmctl.screens.widgets.table import Table
 
 FORMS = (
     form_command(
-        "manifest", "sign the list of keys and users", "recovery", "manifest", changes=False, label="sign key list"
+        "manifest",
+        "sign the list of keys that a restore test needs",
+        "recovery",
+        "manifest",
+        changes=False,
+        label="sign manifest",
     ),
     DRILL,
     form_command(

@@ -78,18 +78,26 @@ class ActionsWindow(ReadingWindow):
         Binding("end", "move(1_000)", "last row", show=False),
     ]
 
-    def __init__(self, title: str, groups: Mapping[str, Sequence[Offer]], run: Callable[[UiCommand], object]) -> None:
+    def __init__(
+        self,
+        title: str,
+        groups: Mapping[str, Sequence[Offer]],
+        run: Callable[[UiCommand], object],
+        elsewhere: Callable[[], list[Offer]] = list,
+    ) -> None:
         """Create the menu.
 
         Args:
             groups: The entries under each heading.
             run: Called with the chosen command after the menu has closed.
+            elsewhere: Returns the entries of other screens, which only a filter shows.
         """
         super().__init__()
         self._heading = title
         self._groups = groups
         self._offers = [offer for offers in groups.values() for offer in offers]
         self._run = run
+        self._elsewhere = elsewhere
         self._menu: GroupedTable[Offer] = GroupedTable(
             _COLUMNS, lambda offer: offer.command.name, id="actions", empty=_NO_MATCH
         )
@@ -163,7 +171,11 @@ class ActionsWindow(ReadingWindow):
             line = (" / ", TextRole.KEY), (typed, TextRole.STRONG), ("_", TextRole.ACCENT)
         self._filter_line.update(content([line]))
         offers = matching_offers(self._offers, typed or "")
-        self._menu.show_groups({"": offers} if typed else self._groups)
+        groups = {"": offers} if typed else self._groups
+        if typed and (other_offers := matching_offers(self._elsewhere(), typed)):
+            groups = {**groups, "From other screens": other_offers}
+            offers = offers + other_offers
+        self._menu.show_groups(groups)
         if offers:
             self._menu.select(offers[0].command.name)
 

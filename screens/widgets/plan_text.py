@@ -21,7 +21,7 @@ from hsmctl.change.rules.plan_checks import distinct_checks
 from hsmctl.change.rules.plan_rows import PlanRow
 from hsmctl.change.rules.shared_inputs import StepHsm, StepUser
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.key.rules.change_steps import KeyAction, StepKeyName
+from hsmctl.key.rules.change_steps import ChangeInputs, KeyAction, StepKeyName
 from hsmctl.screens.state.facts.step_counter import numbered_rows
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.plan_wording import HSM_CHANGES, PlanWording
@@ -171,9 +171,15 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
     if cluster:
         for name, value in _hsm_effects(plan, cluster):
             yield from _fact_lines(name, value, width)
+    if plan.steps and all(map(_disables_key, plan.steps)):
+        yield from _fact_lines("Undo", "Enable (:enable) gives the uses back", width)
     durations = [step.usual for step in plan.steps if step.usual]
     if len(durations) > 1:
         yield from _fact_lines("Time", f"about {elapsed_text(sum(durations, timedelta()))}", width)
+
+
+def _disables_key(step: Step) -> bool:
+    return step.action == KeyAction.CHANGE_KEY and ChangeInputs.of(step.inputs).why == "disable"
 
 
 def cost_lines(plan: Plan, width: int) -> Iterable[Spans]:
@@ -197,9 +203,9 @@ def first_warning_lines(plan: Plan, width: int) -> Iterator[Spans]:
     pinned = pinned_warnings(plan)
     others = len(plan.warnings) - len(pinned)
     if pinned and others:
-        pinned[0] += f" ({pluralize(others, 'more warning')} below the steps)"
+        pinned[0] += f" ({pluralize(others, 'more warning')} in this plan)"
     elif others:
-        pinned.append(f"{pluralize(others, 'warning')} below the steps")
+        pinned.append(f"This plan has {pluralize(others, 'warning')}")
     return warning_lines(pinned, width)
 
 

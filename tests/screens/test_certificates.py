@@ -26,6 +26,8 @@ def world_with_anchor(days):
 async def test_a_pass_is_limited_to_the_known_certificates():
     async with staged(world_with_anchor(900).hsmctl(), start_on="overview", every=NEVER) as stage:
         await stage.sees("✓ 1 certificate ")
+        await stage.enter("certificates")
+        await stage.sees("This lists only stored certificates. Overview also counts")
 
 
 async def test_a_certificate_that_an_earlier_command_has_read_is_a_problem():

@@ -16,7 +16,7 @@ from textual.widgets import Input
 from hsmctl.app import forms
 from hsmctl.app.form_fields import FieldValues, Form, FormAnswer
 from hsmctl.connection import Connection
-from hsmctl.screens.state.commands.completion import Completion, paths
+from hsmctl.screens.state.commands.completion import MAX_MATCHES, Completion, _list_matching_paths, paths
 from hsmctl.screens.widgets import form_window as windows
 from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.quit_window import QuitWindow
@@ -147,3 +147,10 @@ async def _focus(stage: Stage, name: str) -> Input:
     control.focus()
     await stage.pilot.pause()
     return control
+
+
+def test_the_last_file_of_a_large_folder_is_completed(tmp_path):
+    for number in range(MAX_MATCHES + 1):
+        (tmp_path / f"{number}.pem").touch()
+    *_, last = tmp_path.iterdir()
+    assert _list_matching_paths(str(last.with_suffix(".p"))) == (str(last),)

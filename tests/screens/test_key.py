@@ -178,7 +178,7 @@ async def test_the_worst_key_is_first_and_f_opens_its_fix() -> None:
     world.tokens.held[HSMS[1]].pop()
     async with opened(world, size=(120, 40)) as stage:
         await stage.press("K")
-        await stage.sees("NOT IN SYNC", "1 failed", "1 with warnings")
+        await stage.sees("NOT IN SYNC", "1 with problems", "1 with warnings")
         screen = stage.app.current_screen
         assert [row.status for row in screen.table.rows.items] == ["not on every HSM", "extractable", "on all 3 HSMs"]
         await stage.press("f")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from support.screens.stage import staged
-from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
+from support.world import ACCOUNT, CLUSTER, NOW, REGION, World, three_hsms
 
 from hsmctl.app.form_fields import Field
 from hsmctl.base.command import Blank, Command, OptionAdvice, waive
@@ -16,7 +16,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.change.rules.plan_rows import plan_rows
 from hsmctl.screens.frame.plan_change import confirm_and_apply, cover_and_run
 from hsmctl.screens.state.words.plan_wording import PlanWording
-from hsmctl.screens.widgets.plan_text import step_lines
+from hsmctl.screens.widgets.plan_text import first_warning_lines, step_lines
 
 pytestmark = pytest.mark.extended
 
@@ -120,3 +120,9 @@ async def test_the_fix_of_a_restore_is_not_an_empty_new_cluster(tmp_path):
         cover_and_run(screen, lambda window: confirm_and_apply(screen, window, lambda: plan, verb="cluster up"))
         await stage.sees('press esc and fill in "Allow from"')
         assert "f  New cluster" not in stage.text
+
+
+def test_the_count_of_warnings_names_no_place_because_the_plan_scrolls():
+    plan = World().hsmctl().plan("cluster", "replace an HSM", three_hsms(), ())
+    (line,) = first_warning_lines(replace(plan, warnings=("long " * 100, "short")), 80)
+    assert "".join(text for text, _ in line).endswith("This plan has 2 warnings")

@@ -17,7 +17,10 @@ from hsmctl.screens.state.content.hsm_figures import figures_by_zone
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.verdicts.cluster_problems import hsm_marks
 from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
+from hsmctl.screens.state.verdicts.problem_screens import is_subject_of, screen_of
 from hsmctl.state.remember import store
+from hsmctl.status.rules.sync_findings import _convert_finding
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, EvidenceLevel, SyncFinding, SyncSeverity
 
 pytestmark = pytest.mark.extended
 
@@ -120,3 +123,17 @@ async def test_a_card_says_that_its_hsm_is_coming_or_going(state, words):
     world.plane.stuck = True
     figures = figures_by_zone(*await read(world, checks=False))
     assert words in [hsm.state for hsms in figures.values() for hsm in hsms]
+
+
+@pytest.mark.parametrize(
+    ("name", "level", "screen", "is_client"),
+    [
+        ("login", EvidenceLevel.LOGIN, "sync", False),
+        ("host", EvidenceLevel.HOST, "net", False),
+        ("app1", EvidenceLevel.HOST, "net", True),
+    ],
+)
+def test_what_a_check_could_not_read_stands_under_its_own_area(name, level, screen, is_client):
+    problem = _convert_finding(SyncFinding(EvidenceKind.CONNECTION, name, "it failed", SyncSeverity.UNSEEN, level))
+    assert screen_of(problem) == screen
+    assert is_subject_of("clients", problem) is is_client

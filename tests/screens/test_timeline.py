@@ -16,9 +16,10 @@ from hsmctl.base.errors import Unreachable, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.change.rules.operation import OperationState, new_operation
 from hsmctl.screens.state.content.events import event_mark, event_title, read_events
-from hsmctl.screens.views.timeline.recent_events import event_lines, read_recent_actions
+from hsmctl.screens.views.timeline.recent_events import RecentEvents, event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import parse_time
 from hsmctl.status.rules.event_actions import join_into_actions
+from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, audit_log_events, convert_trail_event
 
 pytestmark = pytest.mark.extended
@@ -63,7 +64,7 @@ async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
         await stage.press("e")
         await stage.sees("Logged in", "crypto_user")
         await stage.press("e", "w")
-        await stage.sees("Alarms from")
+        await stage.sees("Alarms from", "Hidden as routine: a single failed login")
         await stage.misses("Added HSM")
         await stage.press("slash", *"deleted", "enter", "d")
         await stage.sees("192.0.2.7")
@@ -248,3 +249,19 @@ def test_yesterdays_event_has_its_date():
     events = read_recent_actions(world.hsmctl(), world.plane.held[CLUSTER])
     [line] = event_lines(events._replace(read_at=events.read_at + timedelta(days=1)), (), Size(80, 9))
     assert line[0][0] == f" {events.groups[0].members[0].at:%m-%d %H:%M} "
+
+
+@pytest.mark.parametrize(
+    ("users", "shown"),
+    [
+        (["ann", "ann"], "ann"),
+        (["bob", "ann"], "ann, bob"),
+        (["", "ann"], ""),
+        (["payments_cu", "billing_cu", "ann"], "3 users"),
+    ],
+)
+def test_a_group_names_all_its_actors_or_none(users, shown):
+    (generated,) = audit_log_events(HSMS[0], [logged(0, "CN_GENERATE_KEY")], NOW)
+    group = EventGroup(tuple(replace(generated, who=user) for user in users))
+    (line,) = event_lines(RecentEvents(CLUSTER, [group], [], NOW), (), Size(80, 9))
+    assert "".join(text for text, _ in line).partition("24 h)")[2].strip() == shown

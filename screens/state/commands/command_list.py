@@ -242,7 +242,7 @@ CLIENT = UiCommand(name="client", label="show client", help="add a client to the
 SINCE = UiCommand(name="since", help="show events since then: 24h, 7d, or a time", takes=ArgumentKind.TIME)
 UNTIL = UiCommand(name="until", help="show events until this time; by default until now, live", takes=ArgumentKind.TIME)
 SESSIONS = UiCommand(name="sessions", help="show or hide logins and logouts", key="e")
-ALARMS = UiCommand(name="alarms", help="show only alarms (deleted, opened, failed), or all events", key="w")
+ALARMS = UiCommand(name="alarms", help="show only alarms, or all events", key="w")
 CREATE = form_command(
     "create", "create a cluster without HSMs, or from a backup", "cluster", "create", label="create without HSMs"
 )

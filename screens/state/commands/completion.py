@@ -12,8 +12,8 @@ from pathlib import Path
 from hsmctl.base.home_paths import expand_home
 from hsmctl.screens.state.background.file_lookups import FILES
 
-MAX_FOLDER_ENTRIES = 500
-"""The largest number of entries that are read from one folder."""
+MAX_MATCHES = 500
+"""The largest number of paths that are offered."""
 
 
 class Completion:
@@ -60,14 +60,16 @@ def _list_matching_paths(typed: str) -> Sequence[str]:
     folder_path = Path()
     if slash:
         folder_path = expand_home(folder + slash)
+    matches = []
     try:
-        entries = [(entry.name, entry.is_dir()) for entry in islice(folder_path.iterdir(), MAX_FOLDER_ENTRIES)]
+        entries = (entry for entry in folder_path.iterdir() if _is_offered(entry.name, name_prefix))
+        for entry in sorted(islice(entries, MAX_MATCHES)):
+            ending = "/" if entry.is_dir() else ""
+            matches.append(f"{folder}{slash}{entry.name}{ending}")
     except OSError:
         return ()
-    matches = []
-    for name, is_folder in sorted(entries):
-        is_hidden = name.startswith(".") and not name_prefix.startswith(".")
-        if name.startswith(name_prefix) and not is_hidden:
-            ending = "/" if is_folder else ""
-            matches.append(f"{folder}{slash}{name}{ending}")
     return tuple(matches)
+
+
+def _is_offered(name: str, prefix: str) -> bool:
+    return name.startswith(prefix) and (prefix.startswith(".") or not name.startswith("."))

@@ -7,6 +7,8 @@ topic, and so must not look healthy while the problem is open. Screens are named
 from __future__ import annotations
 
 from hsmctl.status.rules.problem import Cause, Problem, StatusTopic
+from hsmctl.status.rules.sync_findings import LAST_CHECK
+from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 _BY_CAUSE = {
     Cause.CLIENT_SETUP: "clients",
@@ -36,7 +38,24 @@ def screen_of(problem: Problem) -> str:
         return "cluster"
     if problem.topic in (StatusTopic.HSM, StatusTopic.OPERATION) and problem.hsms:
         return "hsm"
+    if _is_about_listing(problem):
+        return "sync"
     return _BY_CAUSE.get(problem.cause) or _BY_TOPIC.get(problem.topic, "cluster")
+
+
+def _is_about_listing(problem: Problem) -> bool:
+    """Return whether a check has not listed keys, and blames no client host. `status` calls that not connected too."""
+    if problem.cause is not Cause.NOT_CONNECTED:
+        return False
+    if problem.sync_finding:
+        return problem.sync_finding.source is EvidenceLevel.LOGIN
+    return problem.about == LAST_CHECK and not problem.client
+
+
+def names_a_client(problem: Problem) -> bool:
+    """Return whether `problem.client` is a client, and not the level of a check that has failed, such as `login`."""
+    failed_level = problem.sync_finding.source if problem.sync_finding else ""
+    return problem.client not in ("", failed_level)
 
 
 def is_subject_of(noun: str, problem: Problem) -> bool:
@@ -50,6 +69,6 @@ def is_subject_of(noun: str, problem: Problem) -> bool:
         return own_screen == "sync"
     if noun == "sync" and problem.cause is not Cause.TOO_FEW:  # too few approvers are no difference
         return problem.topic in (StatusTopic.KEYS, StatusTopic.USERS)
-    if noun == "clients" and problem.client:
+    if noun == "clients" and names_a_client(problem):
         return True
     return own_screen == noun

@@ -42,6 +42,7 @@ from hsmctl.screens.frame.cluster_screen import ClusterOrTokenScreen
 from hsmctl.screens.frame.data_screen import Description
 from hsmctl.screens.frame.own_data import OwnData, missing_host_fix
 from hsmctl.screens.frame.unavailable_command import read_line, why_refused
+from hsmctl.screens.state.background.asking import NotAsked
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, form_command, report_command, shows_cluster
 from hsmctl.screens.state.commands.command_list import CHECK, DESCRIBE, FILTER, FIX, SYNC
@@ -126,7 +127,9 @@ KEYS = (
     DISABLE,
     _key_command("enable", "enable the marked keys, or this one"),
     DELETE,
-    form_command("import_certificate", "store a certificate in the cluster or token", "key", "cert", "import"),
+    form_command("import_certificate", "store a certificate, or renew a stored one", "key", "cert", "import")._replace(
+        aliases=("renew", "renewal")
+    ),
     form_command(
         "export_certificate", "write the certificate of this key to a file", "key", "cert", "export", changes=False
     ),
@@ -146,7 +149,7 @@ KEYS = (
 )
 REPORTS = (
     report_command("public_values", "show the attributes and public values of this key", "key", "show"),
-    report_command("certificates", "list the certificates with their subjects and expiry", "key", "cert", "list"),
+    report_command("certificates", "list the stored certificates and their expiry", "key", "cert", "list"),
     report_command(
         "lint", "list what is weak, unsafe, old or shared too widely", "key", "lint", label="check key rules"
     ),
@@ -172,7 +175,7 @@ _NO_KEY_ON_TOKEN = (
     (*keycap("+", "Generate a key"), *keycap("i", "Import a key or certificate")),
 )
 _TALLY_GROUPS = (
-    (Mark.BAD, "failed", (Mark.BAD, Mark.DIFFERENT)),
+    (Mark.BAD, "with problems", (Mark.BAD, Mark.DIFFERENT)),
     (Mark.ATTENTION, "with warnings", (Mark.ATTENTION, Mark.ATTRIBUTES, Mark.PARTIAL)),
     (Mark.UNPROVEN, "not checked", (Mark.UNPROVEN, Mark.UNREADABLE)),
     (Mark.PENDING, "being copied", (Mark.PENDING,)),
@@ -345,8 +348,8 @@ class KeyScreen(ClusterOrTokenScreen):
 
     @property
     def reloads_by_itself(self) -> bool:
-        """Whether to reload periodically. A refused login or a missing password stops that."""
-        return not isinstance(self.own.error, Denied | UsageError)
+        """Whether to reload periodically. A refused login or a cancelled prompt stops that."""
+        return isinstance(self.own.error, NotAsked) or not isinstance(self.own.error, Denied | UsageError)
 
     @property
     def current_commands(self) -> tuple[UiCommand, ...]:
@@ -489,7 +492,7 @@ class KeyScreen(ClusterOrTokenScreen):
     def action_refresh(self) -> None:
         """List the keys again, also with cloudhsm-cli."""
         self._must_ask = True
-        self.reload()
+        super().action_refresh()
 
     def action_check(self, arguments: str = "") -> None:
         """Run a sync check, with the options that were typed in `arguments`.

@@ -16,6 +16,7 @@ from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.rules.staying import staying_hsms
 from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.facts.mark_rank import rank
+from hsmctl.screens.state.verdicts.problem_screens import names_a_client
 from hsmctl.screens.state.verdicts.signs import (
     NO_FINDING,
     client_subject,
@@ -104,7 +105,7 @@ def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> 
 
 def _is_client_problem(problem: Problem) -> bool:
     """Return whether a problem is about a client. A lost connection that another problem explains is not."""
-    return bool(problem.client) and not (problem.follows_from and problem.cause is Cause.NOT_CONNECTED)
+    return names_a_client(problem) and not (problem.follows_from and problem.cause is Cause.NOT_CONNECTED)
 
 
 def _path_state(facts: Facts, reach: ClientReach, client: str) -> str:

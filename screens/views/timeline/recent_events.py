@@ -109,10 +109,19 @@ def event_lines(
             events.cluster_id, "this cluster"
         )
         right: Spans = ()
-        if who := caller_name(event):
+        if who := _caller_names(group):
             right = ((cut_text(who, _CALLER_WIDTH), TextRole.MUTED),)
         lead = (f" {time:>{time_width}} ", TextRole.MUTED), _event_symbol(event), SPACE
         yield align_left_and_right((*lead, *outcome_spans(what, event_mark(event))), right, room.width)
+
+
+def _caller_names(group: EventGroup[TimelineEvent]) -> str:
+    """Name all who have acted, or count them if that is too long; empty if one of them is unknown."""
+    names = sorted(set(map(caller_name, group.members)))
+    if not all(names):
+        return ""
+    text = ", ".join(names)
+    return f"{len(names)} users" if len(names) > 1 and len(text) > _CALLER_WIDTH else text
 
 
 def _event_symbol(event: TimelineEvent) -> tuple[str, TextRole]:

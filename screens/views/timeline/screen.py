@@ -45,7 +45,7 @@ from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.column import TableColumn
 from hsmctl.screens.widgets.detail import note_lines
-from hsmctl.screens.widgets.facts import finding_lines, section
+from hsmctl.screens.widgets.facts import finding_lines, muted_lines, section
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, outcome_spans, sign
 from hsmctl.screens.widgets.table import Table
 from hsmctl.status.rules.event_groups import EventGroup, group_repeated_events, resource_text
@@ -218,6 +218,9 @@ _NO_EVENT_LINES: tuple[Spans, ...] = (
     (("No events were found in this period.", TextRole.STRONG),),
     ((":since 7d", TextRole.ACCENT), ("  shows the last 7 days; CloudTrail is up to 15 minutes late", TextRole.MUTED)),
 )
+_HIDDEN_AS_ROUTINE = (
+    "Hidden as routine: a single failed login, and the deletion of a key that was created in this period."
+)
 _TIMELINE_COMMANDS = (SINCE, UNTIL, SESSIONS, ALARMS)
 
 
@@ -388,7 +391,7 @@ class TimelineScreen(ClusterBaseScreen):
         changes = self._counts[Importance.CHANGE]
         says = f"{pluralize(alarms, 'alarm')} and {pluralize(changes, 'other event')}"
         if alarms:
-            meaning = "An alarm here is a past deletion, failure or grant of access."
+            meaning = "An alarm is an unusual deletion, failure or grant of access."
             yield from verdict_lines(Mark.ATTENTION, "history", f"{says}. {meaning}", width)
         elif timeline.unread:
             yield from verdict_lines(
@@ -397,6 +400,8 @@ class TimelineScreen(ClusterBaseScreen):
         else:
             says = pluralize(changes, "routine event")
             yield from verdict_lines(Mark.REPORTED, "no alarms", says, width, "CloudTrail is up to 15 min late")
+        if self._only_alarms:
+            yield from muted_lines(_HIDDEN_AS_ROUTINE, width)
         for why, sources in _unread_sources_by_reason(timeline.unread).items():
             yield from note_lines(
                 sign(Mark.UNREADABLE), f"Could not read {join_first_names(sources, _MAX_NAMED_SOURCES)}: {why}", width

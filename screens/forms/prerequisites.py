@@ -1,0 +1,39 @@
+"""The generated forms that also say what must exist before their command can run."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hsmctl.app.form_fields import Layout
+from hsmctl.key.io.signing_key_file import BITS
+from hsmctl.recovery.manifests import Manifests
+from hsmctl.screens.forms.generated import generated_layout
+from hsmctl.screens.forms.job import FormSituation
+
+
+def restore_test(situation: FormSituation) -> Layout:
+    """Say how to get a manifest, if this machine has none of the cluster."""
+    cluster = situation.cluster
+    if cluster and situation.connection.use(Manifests).stored_files(cluster.cluster_id):
+        return generated_layout(situation)
+    note = "First sign a manifest, the list of keys and users to compare with: press esc, then type :manifest"
+    return _with_note(situation, note)
+
+
+def sign_manifest(situation: FormSituation) -> Layout:
+    """Say how to get the key that signs."""
+    note = f"You need an RSA-{BITS} key of your own. To create one, run in a shell: openssl genrsa -out FILE {BITS}"
+    return _with_note(situation, note)
+
+
+def import_certificate(situation: FormSituation) -> Layout:
+    """Say what a renewal needs."""
+    note = (
+        "To renew, first get the new certificate from your CA; :csr creates the request. "
+        "Then name its key here, and select Replace."
+    )
+    return _with_note(situation, note)
+
+
+def _with_note(situation: FormSituation, note: str) -> Layout:
+    return generated_layout(replace(situation, form=replace(situation.form, note=note)))

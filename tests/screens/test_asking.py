@@ -1,0 +1,240 @@
+"""A password window opens only after a key press that needs it, and says what for."""
+
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
+from support.screens.stage import NEVER, staged
+from support.world import CLUSTER, HSMS
+from support.world_faults import USER, healthy
+from textual.events import Paste
+
+from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.base.settings import ContextKind
+from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.screens.frame.registry import commands_by_screen
+from hsmctl.screens.state.background.asking import NotAsked, allow_asking
+from hsmctl.screens.state.background.background_threads import call
+from hsmctl.screens.state.facts.running_change import RunningChange
+from hsmctl.screens.state.verdicts.problem_screens import screen_of
+from hsmctl.screens.widgets.password_window import PasswordWindow, password_asker
+from hsmctl.token.io.pin_breaker import FileBreaker
+from hsmctl.token.login import Login
+
+pytestmark = pytest.mark.extended
+
+PASSWORD = "correct horse"
+NOUNS = sorted({noun for noun, _ in commands_by_screen()} - {"lab"})
+STOPPED = "Checks stopped because a password must be typed. c checks now."
+TOKENS = tuple(TokenEntry(name=name, module="/lib/p11.so") for name in ("dev", "spare"))
+
+
+@asynccontextmanager
+async def open_ui(folder, size=(80, 24), **settings):
+    """Open the overview of a cluster whose password is typed."""
+    world = healthy()
+    world.tokens.held |= {token.name: [] for token in TOKENS}
+    world.consoles.cluster.gate = FileBreaker(folder, world.clock).gate
+    connection = world.hsmctl(replace(world.context, kind=ContextKind.AWS, **settings), folder=folder)
+    async with staged(connection, size, start_on="overview", every=NEVER) as stage:
+        connection.ask = password_asker(stage.app)
+        yield stage, world
+
+
+async def is_asking(stage):
+    """Wait until a password window opens or all work has ended."""
+    app = stage.app
+    await stage.pilot.pause()
+    await stage.until(
+        lambda: isinstance(app.screen, PasswordWindow) or all(worker.is_finished for worker in app.workers), "rest"
+    )
+    return isinstance(app.screen, PasswordWindow)
+
+
+async def answer(stage, password=PASSWORD):
+    await stage.sees("Password of")
+    stage.app.post_message(Paste(password))
+    await stage.pilot.press("enter")
+
+
+async def check(stage, password=PASSWORD):
+    await stage.pilot.press("c")
+    await answer(stage, password)
+    assert not await is_asking(stage)
+
+
+def drop_password(stage):
+    """A repair of the user does this."""
+    stage.app.session.connection.logins.note_password_set(CLUSTER, Login(USER, Secret(PASSWORD)))
+
+
+def interval_passes(app, world):
+    world.clock.sleep(NEVER)
+    app.refresh_automatically()
+
+
+def focus_returns(app, world):
+    app.on_app_blur()
+    world.clock.sleep(NEVER)
+    app.on_app_focus()
+
+
+def repair_ends(app, world):
+    """The repair has removed the HSM about which the last check complained."""
+    session = app.session
+    world.clock.sleep(10)
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[:-1])
+    plan = session.connection.plan("sync", "repair", cluster, ())
+    run = RunningChange(plan=plan, began=world.clock.now(), ended=world.clock.now())
+    session.fleet = session.fleet._replace(runs=(run,))
+    app.look_anew()
+
+
+def screen_doubts_check(app, world):
+    app.check(world.plane.held[CLUSTER])
+
+
+@pytest.mark.parametrize("trigger", [interval_passes, focus_returns, repair_ends, screen_doubts_check])
+async def test_a_check_that_starts_by_itself_neither_asks_nor_stores_a_failure(trigger, tmp_path):
+    async with open_ui(tmp_path) as (stage, world):
+        began = world.clock.now()
+        del world.consoles.cluster.users[HSMS[-1]]["admin"]
+        await check(stage)
+        drop_password(stage)
+        trigger(stage.app, world)
+        assert not await is_asking(stage)
+        assert len(world.history.checks(CLUSTER, began)) == 1
+        await stage.sees(STOPPED)
+        await check(stage)
+        await stage.misses("stopped")
+
+
+async def test_no_screen_asks_when_it_reloads_by_itself(tmp_path):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        for noun in NOUNS:
+            stage.app.session.connection.logins.keep_password(USER, CLUSTER, Secret(PASSWORD))
+            stage.app.go(noun, world.plane.held[CLUSTER], HSMS[0] if noun == "hsm" else "")
+            await stage.shows(noun)
+            await stage.settle()
+            drop_password(stage)
+            interval_passes(stage.app, world)
+            stage.app.look_anew()
+            assert not await is_asking(stage), noun
+
+
+async def test_a_comparison_of_tokens_asks_only_after_its_key(tmp_path):
+    async with open_ui(tmp_path, tokens=TOKENS) as (stage, _):
+        await stage.press("number_sign")
+        await stage.pilot.press("c")
+        await stage.sees("Needed to compare the tokens.")
+        await stage.press("escape")
+        stage.app.look_anew()
+        assert not await is_asking(stage)
+
+
+async def test_work_inherits_no_permit_from_the_work_that_starts_it(tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+
+        async def follow_up():
+            with pytest.raises(NotAsked):
+                await call(lambda: stage.app.session.connection.ask(Prompt(PromptKind.PASSWORD, USER)))
+
+        async def requested():
+            allow_asking("run the test")
+            await stage.app.run_worker(follow_up).wait()
+
+        stage.app.run_worker(requested)
+        assert not await is_asking(stage)
+
+
+@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
+async def test_the_sign_in_to_aws_needs_no_key_press(kind, tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        stage.app.run_worker(call(lambda: stage.app.session.connection.ask(Prompt(kind, "ops"))))
+        await stage.sees("Needed to sign in to AWS.")
+        await stage.press("1", "enter")
+
+
+@pytest.mark.parametrize(
+    ("line", "purpose"),
+    [
+        ("check", "check the keys of"),
+        (f"check {CLUSTER}", "check the keys of"),
+        ("keys", "read the keys"),
+        ("certificates", "run hsmctl key cert list"),
+        ("disable kek", "prepare the command"),
+    ],
+)
+async def test_a_command_that_needs_the_password_says_so(line, purpose, tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        await stage.enter("arm")
+        await stage.enter(line)
+        await stage.sees(f"Password of {USER}", f"Needed to {purpose}")
+        await answer(stage)
+
+
+async def test_a_check_without_a_login_asks_for_nothing(tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        await stage.enter("check --via host")
+        assert not await is_asking(stage)
+
+
+@pytest.mark.parametrize("keys", ["r", "c", "13"])
+async def test_keys_asks_once_after_a_key_press(keys, tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        await check(stage)
+        await stage.press("3")
+        await stage.settle()
+        drop_password(stage)
+        stage.app.look_anew()
+        await stage.sees("must be typed")
+        await stage.pilot.press(*keys)
+        await answer(stage)
+        assert not await is_asking(stage)
+        await stage.misses("must be typed")
+
+
+async def test_a_cancelled_window_stays_closed_and_the_notice_names_a_command_that_asks(tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        await stage.pilot.press("c")
+        await stage.sees("Password of")
+        await stage.pilot.press("escape")
+        assert not await is_asking(stage)
+        await stage.press("5")
+        await stage.sees(":check checks now")
+        await stage.enter("check")
+        await answer(stage)
+        await stage.misses("stopped")
+
+
+async def test_a_password_with_a_colon_is_no_fault_of_the_network_and_is_forgotten(tmp_path):
+    async with open_ui(tmp_path, (120, 40)) as (stage, world):
+        await check(stage, ":keys")
+        await stage.sees("Keys not fully checked", STOPPED)
+        assert list(map(screen_of, stage.app.sessions.problems)) == ["sync"]
+        assert "not connected" not in stage.text
+        assert world.consoles.cluster.attempts == []
+        await check(stage)
+        await stage.sees("✓ Key sync")
+
+
+async def test_a_refused_password_is_sent_once_and_is_to_be_typed_again(tmp_path):
+    async with open_ui(tmp_path, (120, 40)) as (stage, world):
+        await check(stage, "wrong horse")
+        interval_passes(stage.app, world)
+        assert not await is_asking(stage)
+        assert world.consoles.cluster.attempts == [USER]
+        await stage.press("4")
+        await stage.sees(f"Type the current password of {USER}")
+        await check(stage)
+        await stage.misses("stopped")
+
+
+async def test_an_earlier_check_without_a_password_is_no_fault_of_the_network(tmp_path):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage, ":keys")
+        context = stage.app.session.connection.context
+    async with staged(world.hsmctl(context, folder=tmp_path), start_on="overview", every=NEVER) as stage:
+        assert list(map(screen_of, stage.app.sessions.problems)) == ["sync"]
