@@ -89,7 +89,7 @@ class OwnData(Generic[Data]):
     def read(self) -> None:
         """Begin to read; a reading that is still running is dropped."""
         self._screen.verdict.draw(self._banner_lines)
-        self._reading = self._screen.run_worker(self._read, group="own data", exclusive=True)  # type: ignore[arg-type]
+        self._reading = self._screen.run_worker(self._read, group="own data", exclusive=True)
 
     def allow_asking(self) -> None:
         """Let the reading that is running ask for a password."""

@@ -91,11 +91,18 @@ def repair_ends(app, world):
     app.look_anew()
 
 
+def sign_in_is_renewed(app, _):
+    app.session._checks_to_repeat.add(CLUSTER)
+    app.look()
+
+
 def screen_doubts_check(app, world):
     app.check(world.plane.held[CLUSTER])
 
 
-@pytest.mark.parametrize("trigger", [interval_passes, focus_returns, repair_ends, screen_doubts_check])
+@pytest.mark.parametrize(
+    "trigger", [interval_passes, focus_returns, repair_ends, sign_in_is_renewed, screen_doubts_check]
+)
 async def test_a_check_that_starts_by_itself_neither_asks_nor_stores_a_failure(trigger, tmp_path):
     async with open_ui(tmp_path) as (stage, world):
         began = world.clock.now()

@@ -54,7 +54,7 @@ async def test_after_a_rotation_the_old_key_is_still_selected(tmp_path):
     world = World()
     world.tokens.held = {"dev": [aes("data-1")]}
     context = Context(name="soft", tokens=(TokenEntry(name="dev", module="/usr/lib/softhsm/libsofthsm2.so"),))
-    async with staged(world.hsmctl(context, folder=tmp_path), (100, 40), start_on="overview") as stage:
+    async with staged(world.hsmctl(context, folder=tmp_path), (100, 40), first_screen=("key", "")) as stage:
         stage.app.session.arming.arm()
         await stage.sees("data-1")
         await stage.enter("rotate --label data-2")

@@ -28,7 +28,7 @@ async def on_keys(folder):
     world = World()
     world.tokens.held = {"dev": [aes("a-one"), aes("b-two")]}
     context = Context(name="soft", tokens=(TokenEntry(name="dev", module="libsofthsm2.so"),))
-    async with staged(world.hsmctl(context, folder=folder), start_on="overview") as stage:
+    async with staged(world.hsmctl(context, folder=folder), first_screen=named_screen(("keys",))) as stage:
         stage.app.session.arming.arm()
         await stage.sees("b-two")
         yield stage, world.tokens.held
