@@ -88,7 +88,9 @@ def watch_suggestions():
             out = printed[0][0]
             faults = output_faults(arguments, output, made, _listed_clusters(out), out.environ.get("HSMCTL_CONTEXT"))
         if os.getpid() != own_process:
+            commands = list(made)
             faults += syntax_faults()
+            made.extend(commands)  # for a run that surrounds this one
         for fault in faults:
             log.write(f"{fault}\n".encode(errors="replace"))
         return code
