@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 from support.forked_runs import data, hsmctl, shell
+from support.judges import verify_signature
 from support.lab.rehearsal import rehearsal
 
 
@@ -31,7 +32,7 @@ def test_openssl_verifies_a_signature():
     Path("message").write_text("version 1.0")
     hsmctl("key sign release message --der --out signature")
     hsmctl("key export release --out release.pem")
-    assert "Verified OK" in shell("openssl dgst -sha256 -verify release.pem -signature signature message").stdout
+    verify_signature("message", "signature", "release.pem")
 
 
 def test_a_missing_key_is_found():

@@ -11,9 +11,9 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
 from support.host.memory_clients import Stored
+from support.judges import metric_families
 from support.world import HSMS, World, aes
 
 from hsmctl.base.errors import Unreachable
@@ -50,7 +50,7 @@ def hostile() -> World:
 def test_monitoring_formats_stay_valid(command: tuple[str, ...]) -> None:
     world = hostile()
     assert ElementTree.fromstring(hsmctl(world, *command, "-o", "junit").out).tag == "testsuites"
-    assert list(text_string_to_metric_families(hsmctl(world, *command, "-o", "prometheus").out))
+    assert list(metric_families(hsmctl(world, *command, "-o", "prometheus").out))
     assert hsmctl(world, *command, "-o", "nagios").out.count("\n") == 1
 
 

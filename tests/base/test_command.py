@@ -2,12 +2,12 @@
 
 import ast
 import json
-import subprocess
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl as run_hsmctl
+from support.judges import shell_output
 from support.suggested_commands import output_faults, parse_words, parsed, syntax_faults
 from support.world import CLUSTER, HSMS, World
 
@@ -37,11 +37,12 @@ PROD = ShellContext(
 
 
 @pytest.mark.parametrize("label", ["-x", "--lab", "a\nb1", "it's $(id); \\n\t", "KEY", "a\u202eb"])
-def test_any_label_arrives_through_a_shell(label):
+@pytest.mark.parametrize("shell", ["bash", "zsh"])
+def test_any_label_arrives_through_a_shell(label, shell, tmp_path):
     command = Command("key rotate", label, cluster="orders", options={"--label": label}).in_context(PROD)
     assert command.isprintable()
     script = f"hsmctl() {{ printf '%s\\0' \"$@\"; }}; {command}"
-    words = subprocess.check_output(["bash", "-c", script], encoding="utf-8").split("\0")[:-1]
+    words = shell_output(shell, script, tmp_path).split("\0")[:-1]
     values = parse_words(words).values
     assert values == {"key": label, "label": label, "cluster": "orders", "context": "prod"}
 

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 from xml.etree import ElementTree
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
+from support.judges import metric_families
 from support.net.connectivity import snapshot_file
 from support.world import HSMS, World
 
@@ -27,7 +27,7 @@ Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 def samples(text: str) -> Samples:
     """The series of the text, read by the library of Prometheus; fails if one occurs twice."""
     found: Samples = {}
-    for family in text_string_to_metric_families(text):
+    for family in metric_families(text):
         assert family.type == "gauge"
         assert family.documentation.endswith(".")
         for sample in family.samples:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import io
-import shutil
-import subprocess
 import sys
 import threading
 from dataclasses import replace
@@ -16,6 +14,7 @@ from click.shell_completion import ShellComplete
 from support.command_run import hsmctl
 from support.healthy.shaped_world import ShapedWorld
 from support.healthy.shapes import Shape
+from support.judges import shell_output
 from support.world import CLUSTER, HSMS, World, aes, lab_context
 
 from hsmctl.app import completion_names
@@ -110,18 +109,29 @@ def test_the_keys_of_a_cluster_come_from_its_last_listing(tmp_path: Path, comman
     assert offered(world, "hsmctl key show ", tmp_path / "state", world.context) == labels
 
 
-@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+COMPLETING = {
+    "bash": 'source ./script; COMP_WORDS=(hsmctl clu); COMP_CWORD=1; _hsmctl_completion hsmctl; echo "${COMPREPLY[@]}"',
+    "fish": "source ./script; complete --do-complete 'hsmctl clu' | cut -f 1",
+    # zsh completes only in a terminal. After the Tab, Ctrl-A lets echo take the line.
+    "zsh": r"""
+        zmodload zsh/zpty
+        zpty terminal zsh -f -i
+        zpty -w terminal $'bindkey -e; source ./script\nhsmctl clu\t>line; exit\C-aecho '
+        zpty -r terminal >screen
+        cut -d ' ' -f 2- line
+    """,
+}
+
+
+@pytest.mark.parametrize(
+    "shell", ["bash", *(pytest.param(name, marks=pytest.mark.extended) for name in ("zsh", "fish"))]
+)
 def test_a_shell_completes_with_its_script(shell: str, tmp_path: Path) -> None:
-    script = hsmctl(World(), "completion", shell).out
-    assert VARIABLE in script
-    if shell != "bash" or shutil.which(shell) is None:
-        return
+    (tmp_path / "script").write_text(hsmctl(World(), "completion", shell).out)
     program = tmp_path / "hsmctl"
     program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m hsmctl "$@"\n')
     program.chmod(0o755)
-    line = f'{script}\nCOMP_WORDS=(hsmctl clu); COMP_CWORD=1; _hsmctl_completion "{program}"; echo "${{COMPREPLY[@]}}"'
-    ran = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=True)
-    assert (ran.stdout, ran.stderr) == ("cluster\n", "")
+    assert shell_output(shell, COMPLETING[shell], tmp_path) == "cluster\n"
 
 
 def test_the_script_for_zsh_keeps_an_option_before_its_value_and_needs_no_compinit() -> None:

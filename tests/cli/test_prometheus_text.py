@@ -3,7 +3,7 @@
 import io
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
+from support.judges import metric_families
 from support.world import NOW
 
 from hsmctl.base.scale import NagiosState
@@ -25,5 +25,5 @@ def test_a_label_has_only_the_escapes_of_the_format_in_any_locale(label, read_ba
     output.answer(view, "", AnswerOrigin(environment="aws", account=None, region=None), NOW, (), 0)
     text = stdout.buffer.getvalue().decode()
     assert "\\" not in text.replace("\\\\", "").replace('\\"', "").replace("\\n", "")
-    samples = [sample for family in text_string_to_metric_families(text) for sample in family.samples]
+    samples = [sample for family in metric_families(text) for sample in family.samples]
     assert [sample.labels["key"] for sample in samples if "key" in sample.labels] == [read_back]

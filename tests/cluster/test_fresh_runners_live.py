@@ -7,6 +7,7 @@ from tempfile import mkdtemp
 import boto3
 import pytest
 from support.forked_runs import data, hsmctl, shell
+from support.judges import verify_signature
 from support.lab.rehearsal import rehearsal
 from support.unavailable import Unavailable
 
@@ -62,4 +63,4 @@ def test_a_release_job_brings_hsms_up_signs_and_parks_twice(lab):
         hsmctl(f"key sign release {release} --der --out {release}.sig")
         hsmctl(park)
         assert data("hsm list") == []
-        shell(f"openssl dgst -sha256 -verify release.pem -signature {release}.sig {release}")
+        verify_signature(release, f"{release}.sig", "release.pem")

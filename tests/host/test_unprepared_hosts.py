@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 from support.host.sshd import Sshd, prepared, public, running
+from support.judges import installed
 
 from hsmctl.base.command import commands_in
 from hsmctl.base.errors import Denied, Unreachable, UsageError
@@ -109,6 +110,14 @@ def check_everything_works(host):
 )
 def test_a_login_disturbs_nothing(server, script):
     force(server, script)
+    with connected(server) as host:
+        check_everything_works(host)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("shell", ["zsh", "fish", "tcsh"])
+def test_another_login_shell_disturbs_nothing(server, shell, tmp_path):
+    force(server, f'HOME={tmp_path} {installed(shell)} -c "$SSH_ORIGINAL_COMMAND"')
     with connected(server) as host:
         check_everything_works(host)
 

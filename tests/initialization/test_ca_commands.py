@@ -14,7 +14,8 @@ from support.command_run import Ran
 from support.initialization.certificates import csr, tampered
 from support.initialization.initialization_world import CUSTOMER, OTHER_KEY, SHOWN, Plane, with_hsm
 from support.initialization.memory_initialization import MemoryInitializations
-from support.key.key_token import TokenWorld, tool
+from support.judges import verify_certificate
+from support.key.key_token import TokenWorld
 from support.world import CLUSTER, World
 
 from hsmctl.aws.cluster import ClusterState
@@ -118,8 +119,7 @@ def test_a_key_on_the_token_signs_and_openssl_verifies_it(world: CaWorld, label:
     signed = x509.load_pem_x509_certificate(Path("signed.pem").read_bytes())
 
     when = str(int(world.clock.now().timestamp()))
-    how = ("-attime", when, "-purpose", "sslserver", "-CAfile", f"{label}.crt")
-    tool(world.folder, "openssl", "verify", *how, "signed.pem")
+    verify_certificate("signed.pem", f"{label}.crt", f"-attime {when} -purpose sslserver")
     assert signed.signature_hash_algorithm is not None
     assert signed.signature_hash_algorithm.name == HASHES[label]
     assert world.ceremonies.load(CLUSTER).signed_by == f"CA key {label} on vault"

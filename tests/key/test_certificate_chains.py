@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.forked_runs import require
+from support.judges import verify_jar
 from support.key.key_token import tool, working_in
 from support.token.softhsm_token import MODULE, PASSWORD, USER
 
@@ -108,8 +109,7 @@ def test_jarsigner_signs_with_the_stored_chain_and_verifies_it_strictly(tmp_path
     provider = "-keystore NONE -storetype PKCS11 -addprovider SunPKCS11 -providerArg token.cfg -storepass:env PIN"
     tool(tmp_path, *f"keytool -importcert -noprompt -alias root -file root.pem {trust}".split())
     tool(tmp_path, *f"jarsigner {provider} app.jar releases".split())
-    report = tool(tmp_path, *f"jarsigner -verify -strict -verbose -certs {trust} app.jar".split()).decode()
-    assert "jar verified." in report
+    report = verify_jar("app.jar", trust)
     assert "X.509, CN=Issuing" in report
     assert "X.509, CN=Root" in report
 

@@ -11,8 +11,9 @@ from asn1crypto.core import load
 from cryptography.hazmat.primitives.serialization import (
     load_pem_public_key,
 )
+from support.judges import verify_request
 from support.key import cloudhsm_library
-from support.key.key_token import tool, working_in
+from support.key.key_token import working_in
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.key.io.public_keys import ml_dsa_public_key
@@ -31,7 +32,7 @@ def test_ed25519_signs_and_has_the_fingerprint_of_other_tokens(world):
     Path("signature").write_bytes(world.made("sign ed in", b"hello"))
     public.verify(Path("signature").read_bytes(), b"hello")
     world.key("verify ed in --signature signature")
-    tool(world.folder, "openssl", "req", "-verify", stdin=world.made("csr ed --subject CN=ed"))
+    verify_request(world.made("csr ed --subject CN=ed"))
     assert hashlib.sha256(b"\4 " + public.public_bytes_raw()).hexdigest() in world.key("find ed -o wide").out
 
 

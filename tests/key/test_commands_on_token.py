@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.judges import verify_certificate, verify_request, verify_signature
 from support.key.key_token import TokenWorld, tool
 
 from hsmctl.base.errors import ExitCode
@@ -62,22 +63,22 @@ def test_a_used_label_is_refused_without_allow_duplicate(world: TokenWorld, word
 
 def test_openssl_verifies_signatures_of_the_token(world: TokenWorld) -> None:
     for key, options, check in (
-        ("code", [], ["dgst", "-sha256", "-verify", "code.pem"]),
-        ("code", ["--algorithm", "rsa-pss"], ["dgst", "-sha256", *PSS, "-verify", "code.pem"]),
-        ("tls", ["--hash", "sha384", "--der"], ["dgst", "-sha384", "-verify", "tls.pem"]),
+        ("code", [], "-digest sha256"),
+        ("code", ["--algorithm", "rsa-pss"], f"-digest sha256 {PSS}"),
+        ("tls", ["--hash", "sha384", "--der"], "-digest sha384"),
     ):
         signature = f"{key}{len(options)}.sig"
         world.ok("key", "sign", key, "big", "--out", signature, *options)
         if not Path(f"{key}.pem").exists():
             world.ok("key", "export", key, "--out", f"{key}.pem")
-        assert b"Verified OK" in tool(world.folder, "openssl", *check, "-signature", signature, "big")
+        verify_signature("big", signature, f"{key}.pem", check)
         assert world.ok("key", "verify", key, "big", "--signature", signature, *options, "-o", "json").document["data"][
             "fits"
         ]
         assert world.run("key", "verify", key, "small", "--signature", signature, *options, "--on", "alpha").code == 1
 
 
-PSS = ["-sigopt", "rsa_padding_mode:pss", "-sigopt", "rsa_pss_saltlen:digest"]
+PSS = "-pkeyopt rsa_padding_mode:pss -pkeyopt rsa_pss_saltlen:digest"
 
 
 def test_signing_a_digest_equals_signing_the_data(world: TokenWorld) -> None:
@@ -143,7 +144,7 @@ def test_imported_keys_give_the_same_results_as_outside(world: TokenWorld) -> No
     world.ok("key", "sign", "own", "small", "--out", "own.sig")
     macs = {world.ok("key", "mac", name, "big", "-o", "name").out.strip() for name in ("raw", "jwk")}
 
-    tool(world.folder, "openssl", "dgst", "-sha256", "-verify", "own.pub", "-signature", "own.sig", "small")
+    verify_signature("small", "own.sig", "own.pub")
     assert macs == {hmac.new(secret, (world.folder / "big").read_bytes(), "sha256").hexdigest()}
     assert world.run("key", "import", "own.pem", "--label", "own", "--on", "alpha").code == ExitCode.CONFLICT
     assert secret.hex() not in (world.folder / "state" / "journal.jsonl").read_text()
@@ -225,10 +226,9 @@ def test_requests_and_certificates_are_valid(world: TokenWorld) -> None:
         world.ok(
             "key", "csr", key, "--subject", subject, "--host", "www.example.com", "--out", f"{key}.csr", "-o", "json"
         )
-        told = tool(world.folder, "openssl", "req", "-in", f"{key}.csr", "-verify", "-noout", "-text")
-        assert b"DNS:www.example.com" in told
+        assert "DNS:www.example.com" in verify_request(f"{key}.csr")
     world.ok("key", "selfsign", "code", "--subject", "CN=Root", "--ca", "--out", "root.pem", "-o", "json")
-    tool(world.folder, "openssl", "verify", "-CAfile", "root.pem", "root.pem")
+    verify_certificate("root.pem", "root.pem")
     world.ok("key", "cert", "import", "root.pem", "--label", "root", "--key", "code", "-o", "json")
     world.ok("key", "cert", "export", "root", "--out", "root2.pem", "-o", "json")
     (row,) = world.ok("key", "cert", "list", "-o", "json").document["data"]["certificates"]

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.judges import verify_request
 from support.key.key_token import TokenWorld, tool
 
 from hsmctl.base.errors import ExitCode
@@ -56,7 +57,7 @@ def test_an_imported_ec_key_can_request_a_certificate(world: TokenWorld) -> None
     tool(world.folder, "openssl", "ecparam", "-genkey", "-name", "prime256v1", "-out", "tls.pem")
     world.ok("key", "import", "tls.pem", "--label", "tls", "--for", "tls")
     world.ok("key", "csr", "tls", "--subject", "CN=tls", "--out", "tls.csr")
-    tool(world.folder, "openssl", "req", "-in", "tls.csr", "-noout", "-verify")
+    verify_request("tls.csr")
 
 
 def test_equal_keys_can_be_renamed_by_the_printed_command(world: TokenWorld) -> None:

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from support.judges import verify_certificate, verify_request, verify_signature
 from support.key.key_token import HeldTokens, TokenWorld, tool
 from support.token.softhsm_token import MODULE, PASSWORD, USER
 
@@ -111,7 +112,7 @@ def test_gnutls_and_openssl_read_a_certificate_made_by_hsmctl(world: TokenWorld)
     with theirs_alone(world):
         exported = tool(world.folder, *GNUTLS, "--export", "pkcs11:token=shared;object=our-ec;type=cert")
     (world.folder / "exported.pem").write_bytes(exported)
-    assert b"OK" in tool(world.folder, "openssl", "verify", "-CAfile", "our.pem", "exported.pem")
+    verify_certificate("exported.pem", "our.pem")
 
 
 def test_hsmctl_uses_keys_made_by_other_programs(world: TokenWorld) -> None:
@@ -119,7 +120,7 @@ def test_hsmctl_uses_keys_made_by_other_programs(world: TokenWorld) -> None:
     world.ok("key", "verify", "opensc-rsa", "data", "--signature", "opensc.sig", *here)
     for key in ("opensc-ec", "gnutls-ec", "opensc-rsa"):
         world.ok("key", "csr", key, "--subject", f"CN={key}", "--out", f"{key}.csr", *here)
-        tool(world.folder, "openssl", "req", "-in", f"{key}.csr", "-verify", "-noout")
+        verify_request(f"{key}.csr")
     world.ok("key", "encrypt", "opensc-aes", "data", "--algorithm", "aes-ctr", "--out", "their.enc", *here)
     world.ok("key", "decrypt", "opensc-aes", "their.enc", "--algorithm", "aes-ctr", "--out", "their.dec", *here)
     assert (world.folder / "their.dec").read_bytes() == (world.folder / "data").read_bytes()
@@ -158,10 +159,9 @@ def test_hsmctl_and_openssls_engine_use_each_others_keys(world: TokenWorld, engi
     for name, form in (("our-rsa", ()), ("our-ec", ("--der",)), ("gnutls-ec", ("--der",))):
         world.ok("key", "verify", name, "data", "--signature", f"{name}.engine.sig", *form, *here)
         world.ok("key", "export", name, "--out", f"{name}.pub", *here)
-        signature = ("-verify", f"{name}.pub", "-signature", f"{name}.engine.sig")
-        assert b"Verified OK" in tool(world.folder, "openssl", "dgst", "-sha256", *signature, "data")
-    tool(world.folder, "openssl", "req", "-in", "engine.csr", "-verify", "-noout")
-    assert b"OK" in tool(world.folder, "openssl", "verify", "-CAfile", "root.pem", "leaf.pem")
+        verify_signature("data", f"{name}.engine.sig", f"{name}.pub")
+    verify_request("engine.csr")
+    verify_certificate("leaf.pem", "root.pem")
     for name in ("leaf", "engine"):
         world.ok("key", "cert", "import", f"{name}.pem", "--label", name, *here)
     listed = world.ok("key", "cert", "list", "-o", "json", *here).document["data"]["certificates"]

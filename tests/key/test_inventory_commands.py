@@ -5,10 +5,9 @@ from __future__ import annotations
 import csv
 from pathlib import Path
 
-from cyclonedx.schema import SchemaVersion
-from cyclonedx.validation.json import JsonStrictValidator
 from support.command_run import hsmctl
 from support.hostile_labels import hostile
+from support.schema_check import validate_cyclonedx
 from support.world import World
 
 from hsmctl.base.errors import ExitCode
@@ -24,8 +23,7 @@ def test_objects_are_counted_by_type() -> None:
 def test_the_cyclonedx_file_is_valid_for_any_labels() -> None:
     ran = hsmctl(hostile(), "key", "inventory", "-o", "cyclonedx")
     assert ran.code == ExitCode.OK, ran.err
-    assert JsonStrictValidator(SchemaVersion.V1_6).validate_str(ran.out) is None
-    assert JsonStrictValidator(SchemaVersion.V1_6).validate_str('{"bomFormat": "nonsense"}') is not None
+    validate_cyclonedx(ran.out)
 
 
 def test_csv_cells_are_not_run_as_formulas() -> None:

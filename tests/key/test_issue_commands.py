@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from support.judges import verify_certificate
 from support.key.key_token import tool, working_in
 
 from hsmctl.base.errors import ExitCode
@@ -41,7 +42,7 @@ def openssl(line):
 def test_the_chain_is_valid_for_its_purpose_and_recorded(world, profile):
     made = world.ok("key", "issue", "issuing", "web.csr", "--for", profile, "--chain", "--out", profile, "-o", "json")
     names = "-verify_hostname web.test -verify_ip 10.0.0.1"
-    openssl(f"verify -x509_strict -CAfile root.pem -untrusted {profile} -purpose ssl{profile} {names} {profile}")
+    verify_certificate(profile, "root.pem", f"-x509_strict -untrusted {profile} -purpose ssl{profile} {names}")
     assert world.recorded()[-1]["certificate"] == made.document["data"]["certificate"]
     assert "expires together with the CA" in made.document["warnings"][0]
 
@@ -95,7 +96,7 @@ def test_a_stored_certificate_serves_both_tls_uses(world, purpose):
     world.key(f"issue issuing web.csr --for server --for client --chain --out {purpose}.pem", says="server and client")
     world.key(f"cert import {purpose}.pem --key web --label {purpose}")
     Path("stored.pem").write_bytes(world.made(f"cert export {purpose}"))
-    openssl(f"verify -x509_strict -CAfile root.pem -untrusted issuing.pem -purpose {purpose} stored.pem")
+    verify_certificate("stored.pem", "root.pem", f"-x509_strict -untrusted issuing.pem -purpose {purpose}")
 
 
 @pytest.mark.parametrize(
@@ -177,7 +178,7 @@ def test_a_limited_ca_issues_only_for_its_purposes(world):
     world.key(line, says="ca certificate, limited to client")
     world.key("issue issuing web.csr --ca-cert clients.pem", ExitCode.CONFLICT, "does not permit server")
     world.key("issue issuing web.csr --ca-cert clients.pem --for client --out client-only.pem")
-    openssl("verify -x509_strict -CAfile root.pem -untrusted clients.pem -purpose sslclient client-only.pem")
+    verify_certificate("client-only.pem", "root.pem", "-x509_strict -untrusted clients.pem -purpose sslclient")
 
 
 @pytest.mark.parametrize(

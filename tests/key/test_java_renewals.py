@@ -8,6 +8,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from support.judges import verify_certificate, verify_jar
 from support.key.key_token import HeldTokens, tool, working_in
 from support.token.softhsm_token import MODULE, PASSWORD, USER
 
@@ -54,8 +55,8 @@ def change(world, line, on="alpha"):
 
 def certify(world, ca, file):
     world.key(f"issue {ca} signer.csr --ca-cert {ca}.pem --for code-signing {ADDRESSES} --out {file} --on alpha")
-    strictly = f"verify -x509_strict -policy 1.3.6.1.4.1.32473.1 -explicit_policy -CAfile root.pem -untrusted {ca}.pem"
-    tool(Path.cwd(), "openssl", *strictly.split(), file)
+    strictly = f"-x509_strict -policy 1.3.6.1.4.1.32473.1 -explicit_policy -untrusted {ca}.pem"
+    verify_certificate(file, "root.pem", strictly)
     Path(file).write_bytes(Path(file).read_bytes() + Path(f"{ca}.pem").read_bytes())
 
 
@@ -64,7 +65,7 @@ def check_signs(world, certificate, on="alpha"):
     with zipfile.ZipFile("app.jar", "w") as jar:
         jar.writestr("hello.txt", "hello")
     java(world, "jarsigner app.jar jars", on)
-    tool(Path.cwd(), *"jarsigner -verify -strict -keystore trust.p12 -storepass changeit app.jar".split())  # noqa: SIM905
+    verify_jar("app.jar", "-keystore trust.p12 -storepass changeit")
     with zipfile.ZipFile("app.jar") as jar:
         block = jar.read("META-INF/JARS.RSA")
     assert tool(Path.cwd(), "openssl", "x509", "-in", certificate, "-outform", "der") in block

@@ -8,7 +8,8 @@ from random import Random
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
-from support.key.key_token import tool, working_in
+from support.judges import verify_request
+from support.key.key_token import working_in
 
 from hsmctl.base.errors import Conflict, ExitCode
 from hsmctl.key.commands.key_table import key_rows
@@ -60,9 +61,7 @@ def test_halves_that_share_only_a_label_are_joined_by_value(world):
     world.key("export loose --on alpha", ExitCode.CONFLICT, "the public key of loose is missing")
     put(world, 1, b"loose", b"3", private=False)
     world.key("csr loose --subject CN=a --on alpha", ExitCode.CONFLICT, "3 objects match")
-    assert tool(
-        world.folder, "openssl", "req", "-verify", stdin=world.made("csr id:31 --subject 'cn=a, O=b' --on alpha")
-    )
+    verify_request(world.made("csr id:31 --subject 'cn=a, O=b' --on alpha"))
 
 
 def test_another_keys_public_half_gives_no_request(world):

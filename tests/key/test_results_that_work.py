@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
-from support.forked_runs import shell
+from support.judges import is_certificate_valid
 from support.key.key_token import tool, working_in
 from support.world import World, aes
 
@@ -74,7 +74,7 @@ def test_a_certificate_is_issued_exactly_if_openssl_accepts_it(world, restrictio
     openssl("req -x509 -key issuing.key -subj /O=Acme/CN=ca.test -CA root.pem -CAkey root.key -out issuing.pem")
     openssl(f"req -new -key leaf.key -subj /{subject} -addext subjectAltName={name} -out leaf.csr")
     openssl("x509 -req -in leaf.csr -copy_extensions copy -CA issuing.pem -CAkey issuing.key -out leaf.pem")
-    shell("openssl verify -purpose sslserver -CAfile root.pem -untrusted issuing.pem leaf.pem", (0 if is_valid else 2,))
+    assert is_certificate_valid("leaf.pem", "root.pem", "-purpose sslserver -untrusted issuing.pem") == is_valid
     Path("chain.pem").write_text(Path("issuing.pem").read_text() + Path("root.pem").read_text())
     if is_valid:
         world.key("issue issuing leaf.csr --ca-cert chain.pem", says=name.partition(":")[2])

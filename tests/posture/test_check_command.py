@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import sys
 import xml.etree.ElementTree as ET
 from dataclasses import replace
 
 import pytest
 from support.command_run import Ran, hsmctl
+from support.schema_check import validate_ocsf
 from support.world import CLUSTER, World, lab_context
 
 from hsmctl.base.command import Command
@@ -90,21 +90,14 @@ def test_a_whole_check_covers_clusters_and_account_and_asks_for_no_password() ->
     assert "password is not stored" in keys.observations[0].says
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 15), reason="py-ocsf-models has no release for Python 3.15")
 def test_ocsf_events_match_the_models_of_the_schema() -> None:
-    from py_ocsf_models.events.findings.compliance_finding import ComplianceFinding
-    from py_ocsf_models.objects.cloud import Cloud
-
     here = World()
     here.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
     events = [json.loads(line) for line in check(here, "-o", "ocsf").out.splitlines()]
     assert len(events) == len(QUICK)
     assert all(each["finding_info"]["uid"].endswith((CLUSTER, each["cloud"]["region"])) for each in events)
     for event in events:
-        cloud = event.pop("cloud")  # of the profile cloud, which the model of the class leaves out
-        assert Cloud(**cloud).model_dump(mode="json", exclude_none=True) == cloud
-        read = ComplianceFinding(**event).model_dump(mode="json", exclude_unset=True)
-        assert {**event, "category_uid": 2, "class_uid": 2003} == {**read, "category_uid": 2, "class_uid": 2003}
+        validate_ocsf(event)
     (broken,) = [event for event in events if event["compliance"]["status_id"] == 3]
     assert (broken["severity_id"], broken["compliance"]["control"]) == (4, "IA-04")
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.command_run import Ran, hsmctl
+from support.judges import Rejected, verify_signature
 from support.world import CLUSTER, HSMS, World
 
 from hsmctl.base.errors import ExitCode
@@ -67,15 +68,12 @@ def test_one_changed_byte_is_found_by_hsmctl_and_openssl(here: World, tmp_path: 
     subprocess.run(["openssl", "genpkey", "-algorithm", *kind.split(), "-out", tmp_path / "alice.pem"], check=True)
     report(here, tmp_path, "report.html", "--sign", str(tmp_path / "alice.pem"))
     file = tmp_path / "report.html"
-    openssl = ["openssl", "dgst", "-sha256", "-verify", f"{file}.pem", "-signature", f"{file}.sig", str(file)]
-
-    def verified() -> tuple[int, int]:
-        ours = hsmctl(here, "posture", "verify", str(file), folder=tmp_path).code
-        return ours, subprocess.run(openssl, capture_output=True, check=False).returncode
-
-    assert verified() == (ExitCode.OK, 0)
+    assert hsmctl(here, "posture", "verify", str(file), folder=tmp_path).code == ExitCode.OK
+    verify_signature(file, f"{file}.sig", f"{file}.pem")
     file.write_bytes(file.read_bytes().replace(b"Security", b"security", 1))
-    assert verified() == (ExitCode.NO, 1)
+    assert hsmctl(here, "posture", "verify", str(file), folder=tmp_path).code == ExitCode.NO
+    with pytest.raises(Rejected, match="Verification Failure"):
+        verify_signature(file, f"{file}.sig", f"{file}.pem")
 
 
 def test_a_pdf_is_made(here: World, tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from support.forked_runs import ANY, hsmctl, require, shell
+from support.judges import verify_certificate, verify_request, verify_signature
 
 from hsmctl.base.errors import ExitCode
 
@@ -58,7 +59,7 @@ def signs(label: str, public: str = "", options: str = "--der", theirs: str = ""
     key(f"sign {label} message {options} --out out")
     key(f"verify {label} message {options} --signature out")
     digest = "" if "ed25519" in label else "-digest sha256"
-    shell(f"openssl pkeyutl -verify -pubin -inkey {public} -rawin {digest} {theirs} -in message -sigfile out")
+    verify_signature("message", "out", public, f"{digest} {theirs}")
 
 
 def generates(kind: str, size: str = "") -> None:
@@ -147,7 +148,7 @@ def wraps(label: str, algorithm: str, digest: str) -> None:
         return
     shell(f"openssl pkey -inform der -in theirs -pubout | cmp - {label}.pub")
     key(f"sign {again} message {'--der' * (kind == 'ec')} --out out")
-    shell(f"openssl dgst -sha256 -verify {label}.pub -signature out message")
+    verify_signature("message", "out", f"{label}.pub")
 
 
 def derives(curve: str) -> None:
@@ -160,11 +161,11 @@ def derives(curve: str) -> None:
 
 def certifies(label: str) -> None:
     key(f"csr {label} --subject CN=www --host www.example.com --out {label}.csr")
-    shell(f"openssl req -verify -noout -in {label}.csr")
+    verify_request(f"{label}.csr")
     key(f"selfsign {label} --subject CN=Root --ca --out {label}.crt")
     key(f"cert import {label}.crt --label {label} --key {label}")
     key(f"issue {label} {label}.csr --days 1 --out out")
-    shell(f"openssl verify -CAfile {label}.crt out")
+    verify_certificate("out", f"{label}.crt")
     key(f"cert export {label} --out out")
     same("out", f"{label}.crt")
 

@@ -5,7 +5,7 @@ import re
 
 import pytest
 from support.command_run import hsmctl
-from support.forked_runs import require, shell
+from support.judges import rule_mismatches
 from support.world import World
 
 pytestmark = pytest.mark.slow
@@ -42,7 +42,6 @@ CASES = {
 
 @pytest.mark.parametrize("case", CASES)
 def test_exactly_one_alert_fires(case, tmp_path):
-    require("promtool", "prometheus")
     values, alert = CASES[case]
     rules = hsmctl(World(), "metrics", "rules").out
     assert alert is None or re.search(rf"alert: {alert}\n", rules)
@@ -58,4 +57,4 @@ def test_exactly_one_alert_fires(case, tmp_path):
     series = [{"series": name, "values": levels} for name, levels in {**RUNNING, **values}.items()]
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
-    shell(f"promtool test rules {tmp_path}/test.yml")
+    assert rule_mismatches(tmp_path / "test.yml") == ""

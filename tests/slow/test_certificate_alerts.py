@@ -16,6 +16,7 @@ from urllib.request import urlopen
 
 import pytest
 from support.forked_runs import hsmctl, require, shell
+from support.judges import rule_mismatches
 from support.lab.rehearsal import rehearsal
 
 from hsmctl.base.manual_pages import manual_text
@@ -93,7 +94,7 @@ def check_unchanged_rules(prometheus):
     alerts = f'count by (about) (ALERTS{{alertname="{ALERT}",alertstate="firing"}})'
     test = {"input_series": series, "promql_expr_test": [{"expr": alerts, "eval_time": "65m", "exp_samples": expected}]}
     Path("test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [{"interval": "1m", **test}]}))
-    shell("promtool test rules test.yml")
+    assert rule_mismatches(Path("test.yml")) == ""
 
 
 def test_an_alert_names_each_certificate_and_clears_after_its_renewal():

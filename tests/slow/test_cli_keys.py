@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.forked_runs import CLIENT, Operator, data, hsmctl, own_lab, shell
+from support.judges import verify_request, verify_signature
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cli_keys")]
 PASSWORD = "a-new-password"
@@ -54,7 +55,7 @@ def test_a_pair_with_two_labels_is_one_key(kind: str, private: str, public: str,
     reference = pair(kind, private, public)
     for name in (private, reference, public):
         hsmctl(f"key csr {name} --subject CN=www --out {name}.csr")
-        assert "verify OK" in shell(f"openssl req -in {name}.csr -noout -verify").stderr
+        verify_request(f"{name}.csr")
         assert shell(f"openssl req -in {name}.csr -noout -pubkey").stdout == hsmctl(f"key export {public}").out
         hsmctl(f"key sign {name} message --out {name}.sig")
         hsmctl(f"key verify {private} message --signature {name}.sig")
@@ -111,5 +112,5 @@ def test_a_key_with_a_quorum_is_shared_after_two_approvals() -> None:
         shell(f"({approvers}) & hsmctl key sign {name}-private message {options} && wait")
         assert Path(f"{algorithm}.sig").exists()
     hsmctl("key export code-public --out code.pem")
-    shell("openssl dgst -sha256 -verify code.pem -signature rsa-pkcs.sig message")
+    verify_signature("message", "rsa-pkcs.sig", "code.pem")
     hsmctl("key unshare root-private --with bob --bundle b.json", range(1, 10), "would remain")

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from slow.scratch_host import lab_with_ca, on_scratch_host, provider_is_installed, succeeds
 from support.forked_runs import CLIENT, data, hsmctl, require, shell
+from support.judges import verify_jar, verify_signature
 
 pytestmark = pytest.mark.slow
 WEB = "/etc/hsmctl/integrations/web"
@@ -248,7 +249,7 @@ def test_jarsigner() -> None:
     for key in ("web-rsa", "web-ec"):
         shell("mkdir -p -m 777 /run/jars; jar cf /run/jars/a.jar site; chown nobody /run/jars/a.jar")
         shell(f"runuser -u nobody -- {WEB}/jarsigner /run/jars/a.jar {key}")
-        assert "jar verified" in shell("jarsigner -verify /run/jars/a.jar").stdout, f"jarsigner signs with {key}"
+        verify_jar("/run/jars/a.jar")
     assert not succeeds(f"runuser -u daemon -- {WEB}/keytool -list")
     assert problems() == []
     remove("web")
@@ -263,7 +264,7 @@ def test_pkcs11_tool() -> None:
     tool = "PIN=$(cat $PKCS11_PIN_FILE) pkcs11-tool --module $PKCS11_MODULE --pin env:PIN -s -m SHA256-RSA-PKCS --id 77"
     shell(f"runuser -u nobody -- {WEB}/run sh -c '{tool}' < root.pem > signature")
     hsmctl("key export later --out later.pem")
-    shell("openssl dgst -sha256 -verify later.pem -signature signature root.pem")
+    verify_signature("root.pem", "signature", "later.pem")
     assert problems() == []
     remove("web")
 

@@ -11,6 +11,7 @@ import pytest
 from slow.scratch_host import lab_with_ca, on_scratch_host
 from support.forked_runs import ANY, hsmctl, require, shell
 from support.integration.service_world import ServiceWorld
+from support.judges import verify_jar
 from support.key.key_token import HeldTokens
 from support.key.outside_ca import OutsideCa, as_pem
 from support.lab.live_lab import until
@@ -60,7 +61,7 @@ def test_jarsigner_keeps_its_alias_and_its_chain(tmp_path, monkeypatch):
         with zipfile.ZipFile("app.jar", "w") as jar:
             jar.writestr("hello.txt", "hello")
         java(world, "jarsigner app.jar jars")
-        shell("jarsigner -verify -strict -keystore trust.p12 -storepass changeit app.jar")
+        verify_jar("app.jar", "-keystore trust.p12 -storepass changeit")
         with zipfile.ZipFile("app.jar") as jar:
             assert chain[0].signature in jar.read("META-INF/JARS.RSA")
     assert "stored certificate" not in world.run("status").out

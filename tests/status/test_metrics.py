@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
+from support.judges import metric_families
 from support.world import CLUSTER, NOW, FakeClock, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState
@@ -37,8 +37,7 @@ def stood() -> ClusterStatus:
 
 def parsed(text: str) -> Series:
     return {
-        family.name: [(sample.labels, sample.value) for sample in family.samples]
-        for family in text_string_to_metric_families(text)
+        family.name: [(sample.labels, sample.value) for sample in family.samples] for family in metric_families(text)
     }
 
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 from support.command_run import hsmctl
+from support.judges import verify_units
 from support.world import World
 
 from hsmctl.base.errors import Denied, ExitCode
@@ -64,10 +63,7 @@ def test_systemd_accepts_the_units(words: tuple[str, ...], tmp_path: Path, monke
     assert ran.err.startswith("Wrote hsmctl-metrics.service")
     assert (tmp_path / "hsmctl-metrics.timer").exists() == (words != ("--serve",))
     assert hsmctl(World(), "metrics", "unit", "--out", str(tmp_path)).code == ExitCode.CONFLICT
-    if analyze := shutil.which("systemd-analyze"):
-        units = [str(path) for path in tmp_path.iterdir()]
-        judged = subprocess.run([analyze, "verify", *units], capture_output=True, text=True, timeout=30, check=False)
-        assert "hsmctl-metrics" not in judged.stderr
+    verify_units(*tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(

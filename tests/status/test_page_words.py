@@ -4,8 +4,8 @@ import socket
 from dataclasses import replace
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
+from support.judges import metric_families
 from support.status.alert_situations import SITUATIONS, cluster_with, estate_with, world_with
 from support.world import CLUSTER, HSMS, NOW, three_hsms
 
@@ -29,7 +29,7 @@ IN_TEAM = replace(ALONE, shared_contexts=frozenset({"prod"}))
 
 def words_of(world, context, cause, **environ):
     metrics = hsmctl(world, "metrics", "write", "-", context=context, environ=environ).out
-    (family,) = (family for family in text_string_to_metric_families(metrics) if family.name == "hsmctl_problem_info")
+    (family,) = (family for family in metric_families(metrics) if family.name == "hsmctl_problem_info")
     return next(sample.labels for sample in family.samples if sample.labels["cause"] == cause)
 
 

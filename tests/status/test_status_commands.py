@@ -9,9 +9,9 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import SCRATCH, Ran, hsmctl
 from support.host.memory_clients import HangingConsoles
+from support.judges import metric_families
 from support.screens.operation_world import OTHER, with_operation
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, customer_ca, three_hsms
 
@@ -105,7 +105,7 @@ def _metrics(here: World) -> str:
 
 
 def test_prometheus_and_junit_have_a_sample_for_each_finding() -> None:
-    families = {each.name: each for each in text_string_to_metric_families(status(world(), "-o", "prometheus").out)}
+    families = {each.name: each for each in metric_families(status(world(), "-o", "prometheus").out)}
     assert families["hsmctl_status_level"].samples[0].value == 0
     topics = {sample.labels["topic"] for sample in families["hsmctl_status_case_level"].samples}
     assert {"hsm", "backup", "kms", "capacity"} <= topics

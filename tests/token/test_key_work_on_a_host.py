@@ -13,9 +13,10 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from support.forked_runs import data, hsmctl, own_folder, shell
+from support.forked_runs import data, hsmctl, own_folder
 from support.host.relay import Relay
 from support.host.sshd import prepared, public, running
+from support.judges import verify_signature
 from support.token.old_python import old_python
 from support.token.softhsm_token import MODULE, PASSWORD, USER, make_token
 
@@ -89,7 +90,7 @@ def test_a_key_is_generated_and_signs_with_one_connection_for_each_command(relay
     hsmctl("key generate rsa --label signer --for sign")
     hsmctl("key sign signer message --algorithm rsa-pkcs --out signature")
     hsmctl("key export signer --out signer.pem")
-    shell("openssl dgst -sha256 -verify signer.pem -signature signature message")
+    verify_signature("message", "signature", "signer.pem")
     assert relay.connections == 3
     assert set(Path("host").rglob("*")) == files_before
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import subprocess
 from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +19,7 @@ from random import Random
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from support.integration.service_world import ServiceWorld
+from support.judges import is_certificate_valid
 from support.key.holders import Holder, hosts, purposes
 from support.key.outside_ca import as_pem
 
@@ -73,10 +73,8 @@ class CaWalk:
         Path("judged.pem").write_bytes(certificate)
         Path("others.pem").write_bytes(others)
         Path("trusted.pem").write_bytes(as_pem([root]))
-        words = f"verify -attime {self._now.timestamp():.0f} -trusted trusted.pem -untrusted others.pem".split()
-        return not subprocess.run(
-            ["openssl", *words, *options, "judged.pem"], capture_output=True, check=False
-        ).returncode
+        how = " ".join((f"-attime {self._now.timestamp():.0f} -untrusted others.pem", *options))
+        return is_certificate_valid("judged.pem", "trusted.pem", how)
 
     def token_verdicts(self) -> set[str]:
         """Say under which roots the signers verify, with the certificates of the token."""

@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from support.judges import verify_signature
 from support.key.key_sites import ClusterSite, Site
 from support.key.key_token import tool
 
@@ -118,7 +119,7 @@ def run_verbs(
             assert any(name.strip("'") in refused.err for name in names.values()), refused.err
         site.key(f"{verb} {line.format(**names, old=stem, new=stem)}")
     assert Path(f"{stem}.dec").read_bytes() == Path("message").read_bytes()
-    tool(Path.cwd(), "openssl", "dgst", "-sha256", "-verify", f"{stem}.pem", "-signature", f"{stem}.sig", "message")
+    verify_signature("message", f"{stem}.sig", f"{stem}.pem")
     remaining = [{**row, "uri": ""} for row in site.rows()]
     assert [row for row in bystanders if {**row, "uri": ""} not in remaining] == []
 

@@ -6,20 +6,15 @@ promtool only compares with expectations. So it is told to expect nothing, and i
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
-import subprocess
-import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-from prometheus_client.parser import text_string_to_metric_families
 from support.command_run import hsmctl
+from support.judges import metric_families, rule_mismatches
 from support.world import NOW, World
 
 DEAD = "dead"
@@ -43,13 +38,6 @@ class Results:
     """The labels and annotations of what fires, by the alert's name and minute."""
 
 
-def promtool() -> str:
-    program = shutil.which("promtool", path=f"{Path(sys.executable).parent}:{os.environ['PATH']}")
-    if program is None:
-        pytest.skip("promtool is not installed (scripts/get-promtool)")
-    return program
-
-
 def target(scrapes: Sequence[str], step: int = 1, **labels: str) -> dict[str, str]:
     """The series that Prometheus stores for one scrape in each step of minutes, with `up` and `honor_labels`.
 
@@ -69,7 +57,7 @@ def target(scrapes: Sequence[str], step: int = 1, **labels: str) -> dict[str, st
 
 
 def _samples(scrape: str) -> list:
-    return [sample for family in text_string_to_metric_families(scrape) for sample in family.samples]
+    return [sample for family in metric_families(scrape) for sample in family.samples]
 
 
 def _series(name: str, labels: Mapping[str, str]) -> str:
@@ -115,13 +103,7 @@ def replay(
     }
     document = {"rule_files": ["rules.yml"], "evaluation_interval": f"{step}m", "tests": [test]}
     (folder / "test.yml").write_text(json.dumps(document, ensure_ascii=False))
-    ran = subprocess.run(
-        [promtool(), "test", "rules", "test.yml"], cwd=folder, capture_output=True, text=True, check=False
-    )
-    output = ran.stdout + ran.stderr
-    assert ", err:" not in output, output
-    assert "error" not in re.sub(_QUOTED, "", output), output
-    assert "error expanding template" not in output, output
+    output = rule_mismatches(folder / "test.yml")
     results = Results()
     for query, time, got in re.findall(rf"expr: ({_QUOTED}), time: (\w+),\s+exp: nil\s+got: (.*)", output):
         samples = [Sample(_labels(labels), float(value)) for labels, value in re.findall(rf"{_LABELS} ([^\s,]+)", got)]
