@@ -82,12 +82,23 @@ OPENING_READS = (
     "secretsmanager.get_secret_value",
 )
 STEPS_WITHOUT_SCENE = {
-    *("check-ca", "check-restored-ca", "export-csr", "set-up-other-client", "copy-lab-keys", "check-password"),
-    *("install-key-packages", "edit-client-addresses", "make-quorum-key", "check-kms-key", "move-key-store"),
-    *("request-certificate", "store-certificate", "hold-for-repair", "wait-key-copy", "wait-successor"),
-    "wait-maintenance",
+    "check-ca": "it only tries the passphrase or the login of an existing CA, which no scene has",
+    "check-restored-ca": "it needs a restored cluster whose certificate AWS does not show yet",
+    "export-csr": "the operation stops there for an offline CA, and a scene must end",
+    "set-up-other-client": "it needs a second host, and the empty region has one",
+    "check-password": "it only tries a password that was saved beforehand; the scenes generate theirs",
+    "install-key-packages": "it downloads wheels, and unpacks them on a real host",
+    "edit-client-addresses": "it needs a host that is configured for several clusters",
+    "make-quorum-key": "it rotates a key that has a quorum, which needs crypto users with signing keys",
+    "check-kms-key": "it only compares the public half of an imported pair; the scene imports an AES key",
+    "move-key-store": "it needs a second cluster, restored from the backup of a key store's",
+    "request-certificate": "the integration then waits for an outside CA",
+    "store-certificate": "it needs a host with Java; the scenes' host runs NGINX",
+    "wait-key-copy": "it needs HSMs with their own keys, as the model has",
+    "wait-successor": "AWS must replace an HSM during a repair, as only the model does",
+    "wait-maintenance": "AWS must be replacing an HSM during a parking, as only the model does",
 }
-"""They need a real host, CA, restored cluster, or HSMs with their own keys; any other new step gets a scene."""
+"""The steps that neither a scene nor the journal of a release has, and why. Any other new step gets a scene."""
 OTHER_READERS = (
     # They read a file, in a test of their own.
     "hsmctl/app/team.py",
@@ -225,7 +236,7 @@ def test_the_journal_has_every_kind_of_step(records, tmp_path):
     connection = KmsWorld(tmp_path).hsmctl()
     known = {action for noun in _PLAYBOOKS for action in playbook_of(connection, noun).runners}
     stored = {step.action for operation in operations(records) for step in operation.plan.steps}
-    assert not known - stored - STEPS_WITHOUT_SCENE
+    assert known - stored == STEPS_WITHOUT_SCENE.keys()
 
 
 def unreadable(scenes, journal, folder, read_from) -> list[str]:

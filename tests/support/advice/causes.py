@@ -214,6 +214,7 @@ SCENES_BY_CAUSE: dict[Cause, dict[str, CauseScene]] = {
     Cause.UNHEALTHY: {"down": faults("node-down")},
     Cause.TOO_FEW: {"deleted": deleted_hsm},
     Cause.TOO_OLD: {"backup": old_backup},
+    # status/test_excuses.py follows the steps for an HSM type and a parked cluster's backup, which take days or months.
     Cause.EXPIRY: {str(kind): scene for kind, scene in CERTIFICATE_SCENES.items()},
     Cause.MISSING: {"key": faults("key-missing")},
     Cause.DIFFERS: {
@@ -231,23 +232,33 @@ SCENES_BY_CAUSE: dict[Cause, dict[str, CauseScene]] = {
 }
 _NO_STEP = "nothing is wrong, so there is no step"
 _ONLY_READS = "its step only reads, or waits"
+_READS_OR_DISMISSES = "its step reads again; a dismissal changes only what hsmctl remembers, and no application"
+EXCUSED_CHANGES = {
+    Cause.PARKED: ("cluster scale",),
+    Cause.LIMIT: ("config set",),
+    Cause.DRILL_FAILED: ("backup drill",),
+    Cause.NOT_SEEN: ("sync dismiss",),
+    Cause.PROBE_FAILED: ("sync dismiss",),
+    Cause.LEFT_BEHIND: ("hsm remove", "operation resume", "recovery clean"),
+}
+"""The changing verbs that a reason accounts for. With any other, `excuses.py` fails the test that prints it."""
 REASONS = {
     Cause.NONE: _NO_STEP,
     Cause.NOT_USED: _NO_STEP,
     Cause.NOT_VISIBLE: _NO_STEP,
     Cause.PARKED: "it is no alarm; tests/support/routine/jobs.py brings a parked cluster back",
     Cause.RESTORE_TEST: _ONLY_READS,
-    Cause.UNREAD: _ONLY_READS,
+    Cause.UNREAD: "its step is the hint of the error that stopped the reading",
     Cause.SLOW: _ONLY_READS,
     Cause.NO_METRIC: "its own step only reads; an HSM that turns out to be dead gets the step of an unhealthy one",
-    Cause.LIMIT: "it prints no command: the operator chooses what to remove",
+    Cause.LIMIT: "the operator chooses what to remove, or states in a setting that so many HSMs are intended",
     Cause.MIGRATION: _ONLY_READS,
     Cause.DRILL_FAILED: "its step is another restore test, which changes only a temporary cluster",
     Cause.COPYING: _ONLY_READS,
     Cause.CHANGING: _ONLY_READS,
-    Cause.NOT_SEEN: _ONLY_READS,
+    Cause.NOT_SEEN: _READS_OR_DISMISSES,
     Cause.CHECK_FAILED: _ONLY_READS,
     Cause.LINK_DOWN: _ONLY_READS,
-    Cause.PROBE_FAILED: _ONLY_READS,
+    Cause.PROBE_FAILED: _READS_OR_DISMISSES,
     Cause.LEFT_BEHIND: "it deletes what no application uses; tests/model/test_repairs_beside_aws.py counts the keys",
 }

@@ -295,14 +295,16 @@ NO_JOB = {
         "cluster init verify",
     ),
     "it needs real cryptography, and the monitors see at most a new object, as after key generate": (
-        "integration apply",
         "integration remove",
         "key bench",
+        "key derive",
+        "kms key import",
+    ),
+    "it needs real cryptography, and can store a certificate, about which status rightly alarms when that is due": (
+        "integration apply",
         "key cert import",
         "key copy",
-        "key derive",
         "key import",
-        "kms key import",
     ),
     "it is itself a check": ("sync canary",),
 }
