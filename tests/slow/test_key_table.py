@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import sys
 import tomllib
+from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
@@ -30,6 +31,33 @@ REFUSED = {
     "FIPS": {*ALWAYS_REFUSED, "generate ml-dsa", "generate ed25519", "encrypt rsa-pkcs"},
     "NON_FIPS": {*ALWAYS_REFUSED, "generate ml-dsa"},
 }
+_BY_EVERY_TOKEN = ("* x25519", "generate ml-dsa", "wrap, * with aes-gcm", "wrap, * with rsa-aes", "derive hkdf")
+REFUSED_BY_TOKEN = {
+    "softhsm": ("encrypt rsa-oaep, other mask",),
+    "nss": ("* P-224", "* secp256k1", "* ed25519", "wrap, unwrap P-256 *"),
+    "opencryptoki": (
+        *("generate aes", "generate generic", "generate, not private", "* P-???", "* secp256k1", "* ed25519"),
+        *("encrypt aes-ctr*", "encrypt aes-gcm*", "wrap, * with aes-*", "wrap, unwrap data *"),
+    ),
+    "tpm2-pkcs11": (
+        *("generate aes*", "generate generic*", "* P-521", "* secp256k1", "* ed25519", "bench"),
+        *("import aes*", "import generic", "import P-*", "import public key"),
+        *("import rsa", "import rsa-1024", "import rsa that decrypts", "import rsa that unwraps"),
+        *("sign rsa-pss", "mac *", "encrypt *", "wrap, *", "derive *", "csr, *", "list, *"),
+    ),
+    "p11-kit": (
+        *("generate aes", "generate generic", "* ed25519", "*encrypt aes-*", "encrypt rsa-oaep, other mask"),
+        *("wrap, * with aes-*", "wrap, unwrap data *", "derive *"),
+    ),
+}
+"""Patterns of the further rows that Debian 12's versions refuse, also for want of a key from a refused row."""
+
+
+def check_refused_rows(token: str, results: dict[str, str]) -> None:
+    patterns = (*_BY_EVERY_TOKEN, *REFUSED_BY_TOKEN[token])
+    expected = [name for name in results if any(fnmatchcase(name, pattern) for pattern in patterns)]
+    refused = [name for name, result in results.items() if result != "done"]
+    assert refused == expected, "\n".join(f"{name}: {results[name]}" for name in sorted({*refused} ^ {*expected}))
 
 
 def changes(name: str, kind: str = "generic", on: str = "") -> None:
@@ -129,7 +157,10 @@ def test_every_verb_and_key_type_on_a_token(pytestconfig):
     given = pytestconfig.getoption("token") and Path(pytestconfig.getoption("token")).read_text()
     with own_lab("--empty"):
         entry = tomllib.loads(given or new_softhsm())
-        table_of_token(entry["module"], entry)
+        results = table_of_token(entry["module"], entry)
+    assert "done" in results.values()
+    if not given:
+        check_refused_rows("softhsm", results)
 
 
 def test_every_verb_and_key_type_on_a_token_over_ssh():
@@ -143,6 +174,7 @@ def test_every_verb_and_key_type_on_a_token_over_ssh():
         lab_context.write_text(lab_context.read_text().replace('host = "app1"\n', client))
         hosts = f'[context.t]\nssh_config = "lab/client/ssh_config"\n[[context.t.clients]]\nname = "app1"\n{client}'
         results = table_of_token("SoftHSM over SSH", {**tomllib.loads(new_softhsm()), "host": "app1"}, hosts=hosts)
+    check_refused_rows("softhsm", results)
     assert results == local_results
 
 
@@ -150,7 +182,8 @@ def test_every_verb_and_key_type_on_a_token_over_ssh():
 def test_every_verb_and_key_type_of_another_vendor(vendor):
     def run() -> None:
         with own_lab("--empty") as folder, TOKENS[vendor](folder / "token") as entry:
-            table_of_token(vendor, entry, "ec" if vendor == "tpm2-pkcs11" else "generic")
+            results = table_of_token(vendor, entry, "ec" if vendor == "tpm2-pkcs11" else "generic")
+        check_refused_rows(vendor, results)
 
     (on_scratch_host(run) if vendor == "opencryptoki" else run)()
 
