@@ -70,6 +70,7 @@ TESTS = (
     "tests/cli/test_read_only.py",
     "tests/cli/test_scripts.py",
     "tests/cluster",
+    "tests/guards",
     "tests/host",
     "tests/key",
     "tests/kms",
