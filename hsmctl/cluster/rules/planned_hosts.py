@@ -15,7 +15,7 @@ from hsmctl.host.rules.serving import hsm_addresses
 def may_be_planned(finding: ClientFinding) -> bool:
     """Return whether a finding is a fault of a kind that a change of HSMs can cause."""
     aspects = (ClientAspect.ADDRESSES, ClientAspect.AVAILABILITY, ClientAspect.LIBRARY)
-    return finding.level is not FindingLevel.OK and finding.what in aspects
+    return finding.level is not FindingLevel.OK and (finding.what in aspects or bool(finding.connected))
 
 
 def with_planned_change(
@@ -35,6 +35,9 @@ def with_planned_change(
         if hsm_addresses(cluster).isdisjoint(entry.addresses):  # it is still to be set up
             aspects += (ClientAspect.CONNECTION, ClientAspect.CA)
         explained.update((component.name, aspect) for aspect in aspects)
+    staying_ids = {hsm.hsm_id for hsm in cluster.active_hsms} - planned.deleted_ids
+    if any(finding.connected and finding.connected >= len(staying_ids) for finding in findings):
+        explained.add(("cli", ClientAspect.CONNECTION))  # an HSM was deleted during the check
 
     def excuse(finding: ClientFinding) -> ClientFinding:
         if finding.level is FindingLevel.OK or (finding.component, finding.what) not in explained:
