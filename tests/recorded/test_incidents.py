@@ -17,6 +17,7 @@ import pytest
 from support.access.approvers import approvers
 from support.access.hardened_cluster import OPERATOR
 from support.forked_runs import ANY, data, hsmctl, shell
+from support.judges import verify_signature
 from support.lab.rehearsal import rehearsal
 from support.manual_page import ManualPage
 
@@ -85,7 +86,7 @@ class Day:
         answer = self.sign(password, host)
         assert answer.returncode == 0, answer.stdout + answer.stderr
         Path("signature").write_bytes(base64.b64decode(json.loads(answer.stdout)["data"]["signature"]))
-        shell("openssl dgst -sha256 -verify release.pub -signature signature message")
+        verify_signature("message", "signature", "release.pub")
 
     def users(self, host="app1"):
         return {user["username"]: user for user in json.loads(self.cli("user list", host).stdout)["data"]["users"]}
