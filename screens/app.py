@@ -34,6 +34,7 @@ from hsmctl.screens.frame.overall_screen import OverallScreen
 from hsmctl.screens.frame.registry import commands_by_screen, screen_class
 from hsmctl.screens.frame.session_app import SessionApp
 from hsmctl.screens.signals import handle_signals
+from hsmctl.screens.state.background.asking import allow_sign_in
 from hsmctl.screens.state.background.background_threads import call, start
 from hsmctl.screens.state.commands.command_list import (
     FLEET,
@@ -228,7 +229,7 @@ class HsmctlApp(SessionApp):
             gc.set_threshold(_GC_THRESHOLD)
             self.set_timer(1.0, self._load_screens)
         # Start the first read of the clusters from AWS.
-        self.look()
+        allow_sign_in(self.look())
         self.start_timer()
         if self._first_screen:
             await fleet.open_screen(*self._first_screen)
@@ -324,6 +325,7 @@ class HsmctlApp(SessionApp):
         if self.other_contexts is None:
             self.notify("no other context or region is available here", severity="error")
             return
+        allow_sign_in()
         other_contexts = replace(self.other_contexts, ask=self.session.connection.ask)
         try:
             opened = await call(partial(open_contexts, other_contexts, contexts, regions))
@@ -359,7 +361,7 @@ class HsmctlApp(SessionApp):
         self.sessions = open_sessions(opened, self.changed.publish)
         self.show_fleet()
         self.refresh_every(self.usual_interval)
-        self.look()
+        allow_sign_in(self.look())
 
     def _load_screens(self) -> None:
         """Import all screens on a thread, so that the first `:` command need not wait for the imports."""

@@ -10,8 +10,15 @@ import re
 from collections.abc import Callable
 from threading import RLock
 
-from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
+from hsmctl.base.errors import Denied, HsmctlError, Interrupted, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+
+
+class SignInNotAsked(Denied):
+    """The UI has shown no prompt, because no key press has started the work. Other work may still ask."""
+
+    def __init__(self, prompt: Prompt) -> None:
+        super().__init__("not signed in to AWS", f"the {prompt.kind} must be typed", "press r to enter it")
 
 
 class MfaCodes:
@@ -31,7 +38,8 @@ class MfaCodes:
 
         Raises an HsmctlError if no valid code is entered, or if an earlier attempt for this device has failed.
         """
-        if failure := self._failures.get(device):
+        failure = self._failures.get(device)
+        if failure and not isinstance(failure, SignInNotAsked):
             raise failure.with_traceback(None)
         prompt = Prompt(PromptKind.MFA_CODE, device)
         try:

@@ -33,7 +33,7 @@ from hsmctl.screens.frame.row_filter import RowFilter
 from hsmctl.screens.frame.screen_bars import ScreenBars
 from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.frame.zoom import Zoom
-from hsmctl.screens.state.background.asking import allow_asking
+from hsmctl.screens.state.background.asking import allow_asking, allow_sign_in
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, bindings
 from hsmctl.screens.state.commands.command_list import ATTENTION, COMMON, FIX, SYNC
 from hsmctl.screens.state.facts.fleet_state import FleetState
@@ -391,7 +391,7 @@ class BaseScreen(DataScreen):
             self.reload()
             self._let_reading_ask()
         else:
-            self.hsmctl_app.look(afresh=True)
+            allow_sign_in(self.hsmctl_app.look(afresh=True))
 
     def action_check(self, arguments: str = "") -> None:
         """Handle `:check`, which compares keys now.

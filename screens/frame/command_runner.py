@@ -18,6 +18,7 @@ from textual.message import Message
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
+from hsmctl.screens.state.background.asking import allow_sign_in
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import FIX, FLEET, REFRESH, TABS, TOKEN_TABS
 from hsmctl.screens.state.session.session_group import context_name
@@ -92,7 +93,7 @@ class CommandRunner:
             return
         command = fitting
         if command.name == REFRESH.name and MFA_CODES.ask_again():
-            screen.hsmctl_app.look_anew()
+            allow_sign_in(screen.hsmctl_app.look_anew())
         elif (
             command.name == REFRESH.name and screen.fleet.old_statuses
         ):  # reloading the tab alone would leave the status outdated

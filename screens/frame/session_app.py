@@ -171,9 +171,9 @@ class SessionApp(BaseApp[None]):
         self.start_timer()
         self.update_header()
 
-    def look(self, *, afresh: bool = False) -> None:
+    def look(self, *, afresh: bool = False) -> Worker[None]:
         """Read the clusters again in the background. `afresh` also reads the status, even if it is not due."""
-        self._start_worker(partial(self._refresh_sessions, afresh=afresh), "look")
+        return self._start_worker(partial(self._refresh_sessions, afresh=afresh), "look")
 
     def refresh_automatically(self) -> None:
         """Do the automatic refresh: read the data, and start the full checks that are due."""
@@ -237,7 +237,7 @@ class SessionApp(BaseApp[None]):
                 self.notify(notice, title="Skipped a client host", severity="warning", markup=False, timeout=15)
                 self.look()
 
-    def look_anew(self) -> None:
+    def look_anew(self) -> Worker[None]:
         """Read everything again, on all screens, because something was changed.
 
         If a context's tokens were compared before (`token_check`), that comparison is repeated.
@@ -248,7 +248,7 @@ class SessionApp(BaseApp[None]):
             check = session.fleet.token_check
             if check and not check.login_refused:  # the change may have made tokens differ, or repaired them
                 self.check_tokens(session)
-        self.look()
+        return self.look()
 
     def check(self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False) -> None:
         """Check a cluster in the background. `may_prompt` is only for a check that the operator has asked for."""

@@ -16,11 +16,12 @@ from textual.binding import Binding, BindingType
 from textual.widgets import Input, Static
 from textual.worker import active_worker
 
+from hsmctl.aws.mfa_codes import SignInNotAsked
 from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
-from hsmctl.screens.state.background.asking import NotAsked, permit_of
+from hsmctl.screens.state.background.asking import NotAsked, may_sign_in, permit_of
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
@@ -29,7 +30,6 @@ from hsmctl.screens.widgets.window import Frame, Window
 OPEN_SECONDS = 120.0
 """The time after which an unanswered window closes as if it were cancelled."""
 _SIGN_IN = (PromptKind.MFA_CODE, PromptKind.ACCESS_KEY)
-"""Any work may ask for these, because nothing can be shown without them."""
 
 
 class PasswordWindow(Window[Secret | None]):
@@ -124,10 +124,12 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
         return answer.result()
 
     def ask_if_allowed(prompt: Prompt) -> Secret | None:
-        if prompt.kind in _SIGN_IN:
-            return show_window(prompt, "sign in to AWS")
         # On the event loop, because this thread can be ahead of the code that gives the permit.
         permit = app.call_from_thread(permit_of, active_worker.get(None))
+        if prompt.kind in _SIGN_IN:
+            if permit is None and not app.call_from_thread(may_sign_in, app.workers):
+                raise SignInNotAsked(prompt)
+            return show_window(prompt, "sign in to AWS")
         if permit is None:
             raise NotAsked(prompt)
         password = None if prompt in permit.declined else show_window(prompt, permit.purpose)

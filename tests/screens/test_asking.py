@@ -1,7 +1,9 @@
 """A password window opens only after a key press that needs it, and says what for."""
 
+import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import cache
 
 import pytest
 from support.screens.stage import NEVER, staged
@@ -9,6 +11,7 @@ from support.world import CLUSTER, HSMS
 from support.world_faults import USER, healthy
 from textual.events import Paste
 
+from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import TokenEntry
@@ -66,6 +69,32 @@ async def check(stage, password=PASSWORD):
 def drop_password(stage):
     """A repair of the user does this."""
     stage.app.session.connection.logins.note_password_set(CLUSTER, Login(USER, Secret(PASSWORD)))
+
+
+def expire_sign_in(stage, kind, monkeypatch):
+    """Let the next listing of clusters need a new sign-in."""
+    session = stage.app.session
+    read_clusters = session._read_account_and_clusters
+    ask = session.connection.ask
+
+    @cache
+    def credentials():
+        return MFA_CODES.code("ops", ask) if kind is PromptKind.MFA_CODE else ask(Prompt(kind, "ops"))
+
+    def read_signed_in():
+        with MFA_CODES.turn:
+            credentials()
+        return read_clusters()
+
+    monkeypatch.setattr(MFA_CODES, "_failures", {})
+    monkeypatch.setattr(session, "_read_account_and_clusters", read_signed_in)
+
+
+async def sign_in(stage):
+    await stage.sees("Needed to sign in to AWS.")
+    stage.app.post_message(Paste("123456"))
+    await stage.pilot.press("enter")
+    await stage.until(lambda: stage.app.session.fleet.error is None, "the sign-in")
 
 
 def interval_passes(app, world):
@@ -157,11 +186,35 @@ async def test_work_inherits_no_permit_from_the_work_that_starts_it(tmp_path):
 
 
 @pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
-async def test_the_sign_in_to_aws_needs_no_key_press(kind, tmp_path):
-    async with open_ui(tmp_path) as (stage, _):
-        stage.app.run_worker(call(lambda: stage.app.session.connection.ask(Prompt(kind, "ops"))))
-        await stage.sees("Needed to sign in to AWS.")
-        await stage.press("1", "enter")
+@pytest.mark.parametrize("key", ["r", "c"])
+async def test_an_expired_sign_in_waits_for_a_key_press(kind, key, tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        expire_sign_in(stage, kind, monkeypatch)
+        interval_passes(stage.app, world)
+        assert not await is_asking(stage)
+        await stage.sees("must be typed")
+        await stage.pilot.press(key)
+        await sign_in(stage)
+
+
+async def test_r_signs_in_also_on_a_screen_that_reads_its_own_data(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await stage.enter("net")
+        await stage.settle()
+        expire_sign_in(stage, PromptKind.MFA_CODE, monkeypatch)
+        interval_passes(stage.app, world)
+        assert not await is_asking(stage)
+        await stage.pilot.press("r")
+        await sign_in(stage)
+
+
+async def test_a_refresh_signs_in_for_a_running_plan(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        expire_sign_in(stage, PromptKind.MFA_CODE, monkeypatch)
+        allow_asking("run the test", stage.app.run_worker(asyncio.Event().wait))
+        interval_passes(stage.app, world)
+        await sign_in(stage)
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,10 @@ A window that opens by itself would take the operator's next keystrokes as the p
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from textual.worker import Worker, active_worker
 
@@ -34,11 +35,22 @@ class AskingPermit:
 
 
 _PERMITS: WeakKeyDictionary[Worker[Any], AskingPermit] = WeakKeyDictionary()
+_SIGNING_IN: WeakSet[Worker[Any]] = WeakSet()
 
 
 def allow_asking(purpose: str, worker: Worker[Any] | None = None) -> None:
     """Let a worker that was just started, or else the current one, ask for passwords."""
     _PERMITS[worker or active_worker.get()] = AskingPermit(purpose)
+
+
+def allow_sign_in(worker: Worker[Any] | None = None) -> None:
+    """Like `allow_asking`, but only for the sign-in to AWS."""
+    _SIGNING_IN.add(worker or active_worker.get())
+
+
+def may_sign_in(workers: Iterable[Worker[Any]]) -> bool:
+    """Return whether one of the running workers may ask. All share one sign-in, whichever of them begins it."""
+    return any(worker in _PERMITS or worker in _SIGNING_IN for worker in workers)
 
 
 def permit_of(worker: Worker[Any] | None) -> AskingPermit | None:

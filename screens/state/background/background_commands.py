@@ -39,7 +39,7 @@ class BackgroundResult(NamedTuple):
 class BackgroundCommands:
     """The titles of the commands that still run without a window, and the results of those that ended."""
 
-    def __init__(self, app: App[Any], changed: Callable[[], None], refresh: Callable[[], None]) -> None:
+    def __init__(self, app: App[Any], changed: Callable[[], None], refresh: Callable[[], object]) -> None:
         """Start with no commands.
 
         Args:
