@@ -34,12 +34,6 @@ def race(world, line, action, cause):
     return run(world, line, BeforeRecord("step-started", actions.index(action) + 1, lambda: happen(world, cause)))
 
 
-@pytest.fixture(scope="module")
-def _real_tokens(tmp_path_factory):
-    with RealTokens.opened(tmp_path_factory.mktemp("tokens")):
-        yield
-
-
 def test_an_hsm_stays_if_the_other_one_of_its_zone_has_just_gone(tmp_path):
     def lose_the_other(world):
         scenes._change_cluster(world, hsms=world.plane.held[CLUSTER].hsms[:3])

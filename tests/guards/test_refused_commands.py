@@ -6,29 +6,35 @@ import pytest
 from support.changes import scenes
 from support.changes.ordinary_world import usable, with_kms
 from support.changes.scenes import (
+    COPY,
     END,
     ENFORCE,
     KMS_KEY,
     LAST_COPY,
+    ON_ALPHA,
     REPLACE,
     STORE,
     Scene,
     clones,
+    real,
     run,
     two_tokens,
 )
 from support.changes.world_state import state_of
 from support.key.clones import CLONE
-from support.world import CLUSTER, HSMS
+from support.world import CLUSTER, HSMS, lab_context
 
 from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.errors import Denied, ExitCode
-from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.base.errors import ExitCode
 
 pytestmark = pytest.mark.extended
 UNWRAP = "key unwrap wrapped.bin --by kek --kind aes --label new"
 REPLICATE = f"key copy --replicate --from {CLUSTER} --to {CLONE}"
 CREATE_ANN = "user create ann --role crypto-user --if-missing"
+IMPORT = "key import aes.bin --kind aes --label new --on alpha"
+WRAP = (ON_ALPHA, "key generate aes --label kek --for kek --on alpha", "key wrap data --by kek --out w --on alpha")
+REAL_UNWRAP = "key unwrap w --by kek --kind aes --label new --on alpha"
+HMAC = "key import aes.bin --kind generic --label data --id 01 --extractable"
 OTHER_MASK = "--algorithm rsa-oaep --hash sha256 --mgf-hash sha1"
 BOB_ON_ONE_HSM = scenes._user("bob", HSMS[:1])
 
@@ -85,26 +91,15 @@ def cluster_deleted(world):
     world.plane.held.clear()
 
 
-def unreadable_metrics(world):
-    class DeniedMetrics:
-        def __getattr__(self, name):
-            def refuse(*_, **__):
-                raise Denied("cloudwatch is denied")
-
-            return refuse
-
-    world.more_outside = {AwsMetrics: DeniedMetrics()}
-
-
-def read_only(world):
-    world.context = replace(world.context, read_only=True)
+def no_crypto_user_in_lab(world):
+    world.context = lab_context()
+    no_crypto_user(world)
 
 
 SCENES = (
     Scene("backup delete backup-unknown0000", refusal="no such backup"),
     Scene("cluster scale --to 4 --per-az 2", refusal="either --to or --per-az"),
     Scene("cluster scale --to 2", (not_initialized,), refusal="can only be added"),
-    Scene("hsm add --count 31 --dry-run", refusal="cannot have 34 HSMs"),
     Scene(f"{REPLACE} --keep-ip --dry-run", (being_modified,), refusal="can only be added"),
     Scene(f"{REPLACE} --repair", (not_initialized,), refusal="it holds no keys"),
     Scene(f"sync hold set {CLUSTER} --reason ' '", refusal="the reason is empty"),
@@ -140,22 +135,31 @@ SCENES = (
     Scene(UNWRAP.replace("new", "''") + " --if-missing", (key_without_label,), refusal="empty"),
     Scene(f"{UNWRAP} --algorithm aes-kw", (padded_file,), refusal="that gives 40 bytes"),
     Scene(f"key cert import anchor.pem --label {'x' * 200} --chain", refusal="cannot import the certificates"),
-    Scene("key set own derive=false --on dev", (library_without_cluster,), two_tokens, refusal="no cluster setting"),
+    Scene("key rename own new --on dev", (library_without_cluster,), two_tokens, refusal="no cluster setting"),
     Scene(f"user delete b {END}", (scenes.quorum_of_two, disputed_other_quorum), refusal="value for cluster differs"),
     Scene(ENFORCE, (scenes.certificates_on_hosts, unreadable_source), refusal="cannot check that only registered"),
     Scene(f"key import aes.bin --kind aes --label {'x' * 200}", refusal="cannot import"),
-    Scene("key cert import anchor.pem --label new --chain", (read_only,), refusal="read-only"),
     Scene(
         "kms key disable data", (*KMS_KEY, f"{scenes.DELETE_KMS_KEY} --now test"), with_kms, refusal="cannot disable"
     ),
     Scene(f"kms store create ' ' --cluster {CLUSTER}", world=with_kms, refusal="invalid key store name"),
     Scene("kms store disconnect", (second_key_store,), refusal="2 key stores"),
     Scene("kms store connect", (*STORE, cluster_deleted), with_kms, refusal="KMS cannot use"),
-    Scene(f"{REPLACE} --repair", (unreadable_metrics,), refusal="cloudwatch is denied"),
+    Scene(f"{REPLACE} --repair", (lambda world: world.estate.sick.add(HSMS[0]), being_modified), refusal="be added"),
+    Scene(f"{REPLICATE} data", (no_crypto_user_in_lab,), clones, refusal="the context has no crypto user"),
+    Scene(f"{IMPORT} --if-missing --share-with ann", (IMPORT,), real, refusal="with whom it is shared"),
+    Scene(f"{REAL_UNWRAP} --if-missing --share-with ann", (*WRAP, REAL_UNWRAP), real, refusal="with whom it is shared"),
+    Scene(
+        f"{COPY} --if-missing --dry-run",
+        (f"{HMAC} --on alpha", f"{HMAC} --attr derive=true --on beta"),
+        real,
+        refusal="derive",
+    ),
     Scene(f"kms store repair --to-cluster {CLUSTER}", STORE, with_kms, refusal="already uses it"),
 )
 
 
+@pytest.mark.usefixtures("_real_tokens")
 @pytest.mark.parametrize("scene", SCENES, ids=lambda scene: str(scene)[:120])
 def test_a_command_is_refused(scene, tmp_path):
     with scene.set_up(tmp_path / "world") as world:

@@ -8,7 +8,7 @@ import pytest
 from support.changes import scenes
 from support.changes.meanwhile import connect
 from support.key.clones import key as reported_key
-from support.sync.decision import decide
+from support.sync.decision import decide, minutely
 from support.world import CLUSTER, HSMS, NOW, World, aes, three_hsms
 
 from hsmctl.access.user_settings import UserSettings
@@ -17,17 +17,24 @@ from hsmctl.aws.metrics import Sample
 from hsmctl.base.errors import Conflict
 from hsmctl.change.rules.precondition import Precondition
 from hsmctl.cluster.rules.takeover import takeover_warning
+from hsmctl.key.creating.unwrap_checks import unpadded_bytes
 from hsmctl.key.rules.attribute_limits import change_refusals
 from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.sharing import users_of
 from hsmctl.kms.store_checks import StoreChecks
 from hsmctl.kms.stores import KeyStores
 from hsmctl.password.passwords import FROM_CONTEXT
+from hsmctl.state.rules.observation import Topic
+from hsmctl.sync.removing import last_copy_search
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.removing.decision import RemovalCounts
+from hsmctl.sync.rules.removing.last_copy import CopyAtRisk
+from hsmctl.sync.rules.removing.last_counts import CountsOverTime
 from hsmctl.sync.rules.removing.listed_copies import why_incomplete
+from hsmctl.sync.rules.removing.surplus import _has_own_problem, _was_compared
 from hsmctl.sync.rules.repairing.repair_guard import RepairGuard, RepairTerms
-from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key import KeyKind, ObjectClass
+from hsmctl.token.rules.mechanism import Mechanism
 
 SECRET = replace(aes("data"), owner="ann")
 PUBLIC = replace(SECRET, identity=SECRET.identity._replace(object_class=ObjectClass.PUBLIC))
@@ -149,3 +156,47 @@ def test_a_key_store_is_neither_connected_nor_disconnected_twice(world):
         stores.connect(store, None)
     with pytest.raises(Conflict):
         stores.disconnect(replace(store, state="disconnected"))
+
+
+@pytest.mark.parametrize(("counts", "has_settled"), [((2, 2, 3), False), ((2, *[3] * 7), True)])
+def test_counts_have_not_settled_just_after_a_change(counts, has_settled):
+    samples = {HSMS[0]: minutely(*counts), HSMS[1]: minutely(3, 3, 3)}
+    assert CountsOverTime(HSMS[0], {HSMS[1]}, samples).has_settled == has_settled
+
+
+@pytest.mark.parametrize("staying_ids", [set(), {HSMS[1]}])
+def test_a_stored_surplus_ends_only_by_a_comparison_with_another_hsm(staying_ids):
+    decision = SimpleNamespace(staying_ids=staying_ids)
+    hsm = SimpleNamespace(hsm_id=HSMS[0], counts=RemovalCounts(), doubt="", decision=decision)
+    assert _was_compared(hsm, SimpleNamespace(has_user=False)) == bool(staying_ids)
+
+
+@pytest.mark.parametrize(("extra_users", "is_explained"), [(0, False), (1, True), (2, False)])
+def test_the_problem_of_one_user_explains_a_surplus_of_exactly_one(extra_users, is_explained):
+    finding = SimpleNamespace(is_partial=True, hsms=HSMS[1:], subject=SimpleNamespace(topic=Topic.USERS))
+    decision = SimpleNamespace(unshown=[SimpleNamespace(finding=finding)], staying_ids={*HSMS[1:]})
+    hsm = SimpleNamespace(decision=decision, extra_users=extra_users)
+    assert _has_own_problem(CopyAtRisk("", "", is_user=True), hsm) == is_explained
+
+
+@pytest.mark.parametrize(("leaving_count", "extra_users", "is_stored"), [(1, 1, True), (1, 0, False), (2, 1, False)])
+def test_a_preview_stores_a_surplus_of_users_against_all_other_hsms(leaving_count, extra_users, is_stored, monkeypatch):
+    notes = []
+    monkeypatch.setattr(last_copy_search, "remember", lambda *values: notes.extend(values[-1]))
+    last_counts = SimpleNamespace(extra_keys=0, extra_users=extra_users, observation=lambda *_: "note")
+    counts = RemovalCounts(keys={HSMS[0]: minutely(2)})
+    hsm = SimpleNamespace(hsm_id=HSMS[0], is_silent=True, counts=counts, last_counts=lambda: last_counts)
+    search = SimpleNamespace(
+        decision=SimpleNamespace(hsms=[hsm], now=NOW),
+        _leaving=HSMS[:leaving_count],
+        _is_preview=True,
+        _connection=SimpleNamespace(history=None),
+        _cluster=three_hsms(),
+    )
+    last_copy_search.LastCopySearch._note_last_counts(search)
+    assert bool(notes) == is_stored
+
+
+@pytest.mark.parametrize(("kind", "length"), [(KeyKind.AES, 32), (KeyKind.RSA, None)])
+def test_only_a_secret_key_is_as_long_as_its_unpadded_wrapping(kind, length):
+    assert unpadded_bytes(Mechanism(name="AES_KEY_WRAP"), kind, bytes(40)) == length
