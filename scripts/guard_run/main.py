@@ -1,6 +1,7 @@
 """Switches off one refusal after the other in a copy of hsmctl, and lists those that no test misses.
 
 Exits with 1 if any survives. Run it again to continue, or after adding a test; a change in hsmctl/ starts afresh.
+Two kinds always survive: a `holds=False` that a reader overwrites, and the call of a check that raises in no test.
 """
 
 import argparse

@@ -6,7 +6,6 @@ import pytest
 from support.changes import scenes
 from support.changes.ordinary_world import usable, with_kms
 from support.changes.scenes import (
-    COPY,
     END,
     ENFORCE,
     KMS_KEY,
@@ -34,7 +33,7 @@ CREATE_ANN = "user create ann --role crypto-user --if-missing"
 IMPORT = "key import aes.bin --kind aes --label new --on alpha"
 WRAP = (ON_ALPHA, "key generate aes --label kek --for kek --on alpha", "key wrap data --by kek --out w --on alpha")
 REAL_UNWRAP = "key unwrap w --by kek --kind aes --label new --on alpha"
-HMAC = "key import aes.bin --kind generic --label data --id 01 --extractable"
+PAIR = "key generate ec --label pair"
 OTHER_MASK = "--algorithm rsa-oaep --hash sha256 --mgf-hash sha1"
 BOB_ON_ONE_HSM = scenes._user("bob", HSMS[:1])
 
@@ -66,6 +65,29 @@ def no_crypto_user(world):
 def second_key_store(world):
     scenes.key_store(world)
     world.estate.stores += (replace(world.estate.stores[0], store_id="cks-2", name="billing", cluster_id=CLONE),)
+
+
+def key_with_certificate(world):
+    file = world.folder / "both.pem"
+    file.touch(0o600)
+    file.write_bytes(scenes._files()["ca-key.pem"] + scenes._files()["ca-cert.pem"])
+
+
+def pair_unknown_to_the_cli(world):
+    cluster = world.consoles.cluster
+    cluster.changes = {key.reference: {"attributes": {}} for key in cluster.keys}
+
+
+def public_half_of_ann(world):
+    cluster = world.consoles.cluster
+    cluster.token[:] = [key for key in cluster.token if key.identity.object_class == "public-key"]
+    scenes._report(owners={"ann": "full"})(world)
+
+
+def public_key_without_label(world):
+    objects = world.tokens.real["alpha"].objects
+    (public,) = objects.find({"class": 2})
+    objects.create({"class": 2, "key_type": 3, "token": True, "id": b"\x01", **objects.values(public)})
 
 
 def padded_file(world):
@@ -150,10 +172,15 @@ SCENES = (
     Scene(f"{IMPORT} --if-missing --share-with ann", (IMPORT,), real, refusal="with whom it is shared"),
     Scene(f"{REAL_UNWRAP} --if-missing --share-with ann", (*WRAP, REAL_UNWRAP), real, refusal="with whom it is shared"),
     Scene(
-        f"{COPY} --if-missing --dry-run",
-        (f"{HMAC} --on alpha", f"{HMAC} --attr derive=true --on beta"),
+        f"key import both.pem --label new --id {'ab' * 300}", (key_with_certificate,), refusal="import the certificates"
+    ),
+    Scene("key export pair --format reference-pem", (PAIR, pair_unknown_to_the_cli), refusal="lists 0 keys"),
+    Scene("key share pair --with ann", (PAIR, public_half_of_ann), refusal="belongs to ann"),
+    Scene(
+        "key export id:01 --format jwk --kid label --on alpha",
+        (f"{PAIR} --on alpha", public_key_without_label),
         real,
-        refusal="derive",
+        refusal="has no label",
     ),
     Scene(f"kms store repair --to-cluster {CLUSTER}", STORE, with_kms, refusal="already uses it"),
 )
@@ -165,6 +192,6 @@ def test_a_command_is_refused(scene, tmp_path):
     with scene.set_up(tmp_path / "world") as world:
         before = state_of(world)
         ran = run(world, scene.line)
-        assert ran.code in (ExitCode.USAGE, ExitCode.CONFLICT, ExitCode.DENIED), ran.err
+        assert ran.code in (ExitCode.USAGE, ExitCode.CONFLICT, ExitCode.DENIED), ran.out + ran.err
         assert scene.refusal in ran.err, ran.err
         assert state_of(world) == before

@@ -6,29 +6,44 @@ from types import SimpleNamespace
 import pytest
 from support.changes import scenes
 from support.changes.meanwhile import Pause, connect, happen, interrupt
-from support.changes.ordinary_world import usable
+from support.changes.ordinary_world import WITH_TOKEN, usable, with_kms
 from support.changes.scenes import END, Scene, run
 from support.host.memory_clients import MemoryConsole, MemorySession
 from support.key.clones import CLONE
-from support.world import CLUSTER, HSMS, ZONES
+from support.world import CLUSTER, HSMS, ZONES, made_keys
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import Conflict, Denied, ExitCode, HsmctlError, NotFound, Partial, Unreachable, UsageError
+from hsmctl.change.rules.plan import Step
 from hsmctl.change.rules.precondition import Precondition
 from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.cluster.rules.hsm_steps import AwaitedCounts, HsmCreation
 from hsmctl.cluster.safety_checks import SafetyChecks
+from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
+from hsmctl.key.changing.renew import CertificateRenewal
+from hsmctl.key.copying.copy import KeyCopy
 from hsmctl.key.creating.derive import KeyDerive
 from hsmctl.key.creating.generate import NewKeys
+from hsmctl.key.creating.if_missing import ExistingKeys
+from hsmctl.key.creating.importing import KeyImportExport
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
-from hsmctl.key.creating.transport_keys import aes_key_wrap
+from hsmctl.key.creating.transport_keys import TransportKeys, aes_key_wrap
+from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.key.using.exporting import _web_key
+from hsmctl.kms.key_reading import KmsKeyReader
+from hsmctl.password.io.storage import _refuse_prompt
 from hsmctl.sync.removing.removal_check import RemovalCheck
-from hsmctl.token.rules.key import KeyKind, KeySpec
+from hsmctl.token.rules.key import KeyKind, KeySpec, ObjectClass
+from hsmctl.token.rules.key_data import Imported
 
 pytestmark = pytest.mark.extended
 SPEC = KeySpec(kind=KeyKind.AES, size="256", label=b"new", key_id=b"1")
+CERTIFICATE = Imported(object_class=ObjectClass.CERTIFICATE, says="CN=new", template={"class": 1, "value": b"der"})
+CHAIN = replace(CERTIFICATE, certificates=(CERTIFICATE,))
 
 
 def failing(error):
@@ -156,3 +171,71 @@ def test_a_password_is_not_set_if_its_place_was_emptied_after_the_plan(world, li
     ran = run(world, f"{line} {END}", Pause(world.stored.parameters.clear))
     assert "no longer certain that it is the current one" in ran.err, ran.err
     assert world.consoles.cluster.users[HSMS[0]]["ann"] == before
+
+
+def test_the_wait_for_a_new_hsm_ends_with_the_reason_of_its_failure(world):
+    first, *others = world.plane.held[CLUSTER].hsms
+    scenes._change_cluster(world, hsms=(replace(first, state=HsmState.DEGRADED, message="creation failed"), *others))
+    step = Step(action="wait-hsm", says="", inputs=HsmCreation(zone=first.zone, wanted=2, name="hsm").stored())
+    with pytest.raises(Conflict, match="creation failed"):
+        list(connect(world).use(Hsms)._wait_active(step, {"cluster_id": CLUSTER, "hsm": first.hsm_id}))
+
+
+def test_the_wait_for_counts_ends_if_the_new_hsm_is_gone(world):
+    step = Step(action="wait-counts", says="", inputs=AwaitedCounts(replaced=HSMS[0], remaining=HSMS[1:]).stored())
+    with pytest.raises(Conflict, match="the new HSM no longer exists"):
+        list(connect(world).use(Hsms)._wait_counts(step, {"cluster_id": CLUSTER}))
+
+
+def test_a_transport_key_that_has_vanished_is_not_used(world):
+    token = SimpleNamespace(generate=made_keys, objects=SimpleNamespace(values=lambda _: {}))
+    with pytest.raises(HsmctlError, match="the transport key"):
+        connect(world).use(TransportKeys).create_key_pair(token, SimpleNamespace(label=b"transport", key_id=b"1"))
+
+
+def test_a_kms_key_is_not_created_again_while_the_first_cannot_be_read(tmp_path, monkeypatch):
+    with Scene("", scenes.CONNECTED, with_kms).set_up(tmp_path / "world") as world:
+        resume = interrupt(world, "kms key create --alias data", "step-done")
+        monkeypatch.setattr(KmsKeyReader, "all", lambda _: ((), {"key": Unreachable("kms:DescribeKey", "no answer")}))
+        assert "kms:DescribeKey" in run(world, resume).err
+    assert len(world.client.list_keys()["Keys"]) == 1
+
+
+def test_a_saved_password_is_never_asked_for():
+    with pytest.raises(UsageError, match="at a prompt"):
+        _refuse_prompt()
+
+
+def test_an_empty_label_finds_no_existing_key(world, replica):
+    with pytest.raises(UsageError, match="the label is empty"):
+        connect(world).use(ExistingKeys).find_generated([replica], replace(SPEC, label=b""), KeyAccess(), with_id=False)
+
+
+def test_a_dry_run_refuses_a_namesake_with_more_rights_although_it_cannot_compare_values(world):
+    target = SimpleNamespace(keys=[usable("data", "derive")], facts=SimpleNamespace(is_cloudhsm=False))
+    with pytest.raises(Conflict, match="derive"):
+        connect(world).use(KeyCopy)._has_copy(None, replace(usable("data"), material=None), target, dry_run=True)
+
+
+def test_a_read_only_context_stores_no_chain(world, replica):
+    world.context = replace(world.context, read_only=True)
+    with pytest.raises(HsmctlError, match="read-only"):
+        connect(world).use(KeyImportExport).import_chain(
+            [replica], CHAIN, ImportOptions(label=b"new", key_id=b"1"), seconds=60
+        )
+
+
+def test_a_renewal_stores_no_certificate_in_a_cluster_of_the_old_type(world, replica):
+    renewal = SimpleNamespace(
+        replacement=usable("new"), certificate=CHAIN, replica=replace(replica, hsm_type="hsm1.medium")
+    )
+    with pytest.raises(UsageError, match="certificate storage requires"):
+        connect(world).use(CertificateRenewal).run(renewal, chain=False, seconds=60)
+
+
+def test_a_key_of_another_type_signs_no_approval(world, monkeypatch):
+    key = replace(usable("signer"), key_type="ML-DSA")
+    monkeypatch.setattr(KeyCertificates, "find_key_pair", lambda *_, **__: (key, ""))
+    world.context = WITH_TOKEN
+    with pytest.raises(UsageError, match="not an RSA or EC key"):
+        connect(world).use(SigningKeyOpener).open("pkcs11:token=dev;object=signer", pytest.fail)
