@@ -217,7 +217,8 @@ def test_a_dry_run_refuses_a_namesake_with_more_rights_although_it_cannot_compar
         connect(world).use(KeyCopy)._has_copy(None, replace(usable("data"), material=None), target, dry_run=True)
 
 
-def test_a_read_only_context_stores_no_chain(world, replica):
+def test_a_read_only_context_opens_no_token_to_store_a_chain(world, replica):
+    world.tokens.open = lambda *_: pytest.fail("the token was opened")
     world.context = replace(world.context, read_only=True)
     with pytest.raises(HsmctlError, match="read-only"):
         connect(world).use(KeyImportExport).import_chain(

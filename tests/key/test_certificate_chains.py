@@ -109,6 +109,7 @@ def test_jarsigner_signs_with_the_stored_chain_and_verifies_it_strictly(tmp_path
     provider = "-keystore NONE -storetype PKCS11 -addprovider SunPKCS11 -providerArg token.cfg -storepass:env PIN"
     tool(tmp_path, *f"keytool -importcert -noprompt -alias root -file root.pem {trust}".split())
     tool(tmp_path, *f"jarsigner {provider} app.jar releases".split())
+    monkeypatch.chdir(tmp_path)
     report = verify_jar("app.jar", trust)
     assert "X.509, CN=Issuing" in report
     assert "X.509, CN=Root" in report
