@@ -93,6 +93,8 @@ def test_a_jar_that_is_not_signed_or_only_in_part_is_rejected():
         jar.writestr("second.txt", "hello")
     with pytest.raises(Rejected, match="unsigned entries"):
         judges.verify_jar("app.jar", store)
+    with pytest.raises(Rejected, match="unsigned entries"):
+        judges.verify_jar("app.jar")
 
 
 def mismatches(values="1 1", query="ALERTS", rules=RULES, **changes):

@@ -25,7 +25,7 @@ from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.audit_logs import LARGE_LOG, MEDIUM_LOG, AuditLogs, LogRequest, reading_deadline
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.cloudtrail import AwsCloudTrail, CloudTrailEvents
-from hsmctl.cluster.rules.cloudtrail_event import CloudTrailEvent
+from hsmctl.cluster.rules.cloudtrail_event import UNKNOWN_ACTIVITY, CloudTrailEvent
 from hsmctl.cluster.rules.log_search import FAILURES
 from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
@@ -161,7 +161,7 @@ class Timelines(Service):
             events = run_within(read, "CloudTrail", clock=self.clock, deadline=deadline)
             warnings = tuple(_activity_warning(event, self.clock.now()) for event in events)
         except HsmctlError as error:
-            warnings = (f"could not check whether someone else is changing this cluster: {error}",)
+            warnings = (f"{UNKNOWN_ACTIVITY}: {error}",)
         return replace(plan, warnings=(*plan.warnings, *warnings))
 
     def _changes_by_others(self, cluster_id: str) -> tuple[CloudTrailEvent, ...]:

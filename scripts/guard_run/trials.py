@@ -35,7 +35,10 @@ class Trials:
             raise session.Interrupted("some tests cannot be collected")
         _import_product()
         self._items = {item.nodeid: item for item in session.items}
-        self._digests = {path: _digest(path) for path in {item.path for item in session.items}}
+        shared_code = b"".join(path.read_bytes() for path in sorted(Path("tests/support").rglob("*.py")))
+        self._digests = {
+            path: _digest(shared_code + path.read_bytes()) for path in {item.path for item in session.items}
+        }
         reaching = defaultdict(list)
         for path in sorted(self._digests):
             for result in self._record(path):
@@ -70,13 +73,14 @@ class Trials:
             if not untried:
                 return f"passes {len(affordable)} of the {len(reaching)} tests that reach it"
             for result in run_forked(untried, self.seconds, off=number):
-                catches[self._version(result.test)] = result.failed and self._passes_alone(result.test)
+                catches[self._version(result.test)] = result.failed and self._misses_switch(result.test, number)
             self._save(str(number), catches)
         return ""
 
-    def _passes_alone(self, test: str) -> bool:
-        """A test that needs an earlier one fails whatever is switched off."""
-        return not run_forked([self._items[test]], self.seconds)[0].failed
+    def _misses_switch(self, test: str, number: int) -> bool:
+        """Repeat the test alone, with and without the switch: it may have failed by chance, or because of another."""
+        alone = [self._items[test]]
+        return run_forked(alone, self.seconds, off=number)[0].failed and not run_forked(alone, self.seconds)[0].failed
 
     def _version(self, test: str) -> str:
         return f"{test} {self._digests[self._items[test].path]}"
@@ -106,8 +110,8 @@ def cheapest(results: list[Result], seconds: float) -> list[str]:
     return tests
 
 
-def _digest(path: Path) -> str:
-    return hashlib.sha256(path.read_bytes()).hexdigest()[:12]
+def _digest(code: bytes) -> str:
+    return hashlib.sha256(code).hexdigest()[:12]
 
 
 def _import_product() -> None:

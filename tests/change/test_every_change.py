@@ -116,7 +116,10 @@ OTHER_READERS = (
     "hsmctl/integration/inspection.py",
     "hsmctl/key/creating/if_missing.py",
     "hsmctl/kms/existing.py",
+    "hsmctl/status/deleted_clusters.py",
     "hsmctl/sync/checking/checks.py",
+    # It reads inputs only with a class that can read any step.
+    "hsmctl/sync/listing/running_changes.py",
 )
 
 

@@ -76,7 +76,10 @@ def verify_signature(message: str | Path, signature: str, public_key: str, optio
 def verify_jar(jar: str | Path, trust: str = "") -> str:
     """Return jarsigner's report. With the options of a trust store, it is strict. An unsigned jar exits with 0."""
     strictly = ["-strict", *trust.split()] if trust else []
-    return _ask("jarsigner", "-verify", "-verbose", "-certs", *strictly, jar, says="jar verified.")
+    report = _ask("jarsigner", "-verify", "-verbose", "-certs", *strictly, jar, says="jar verified.")
+    if "unsigned entries" in report:
+        raise Rejected(report)
+    return report
 
 
 def rule_mismatches(test_file: Path) -> str:

@@ -29,3 +29,6 @@ class CloudTrailEvent:
     read_only: bool = False
     mentions: frozenset[str] = frozenset()
     """The ids of resources in its record."""
+
+
+UNKNOWN_ACTIVITY = "could not check whether someone else is changing this cluster"

@@ -77,6 +77,7 @@ from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
 from hsmctl.sync.listing.owner_passwords import password_command
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
+from hsmctl.sync.listing.running_changes import settled_users
 from hsmctl.sync.listing.second_listing import CopyWait, has_just_deleted_key
 from hsmctl.sync.rules.advice.next_steps import with_next_steps
 from hsmctl.sync.rules.advice.situation import Situation, earlier_actions
@@ -587,7 +588,7 @@ class EvidenceChecks(Service):
         """
         retired_names = self.connection.context_of(evidence.cluster_id).retired_users
         hsms = console.hsms()
-        users = with_retired(console.users(), retired_names)
+        users = with_retired(settled_users(self.connection, evidence.cluster_id, console), retired_names)
         evidence = replace(evidence, host=console.host, hsms_at_start=hsms, connected=len(hsms), users=users)
         if entry := console.configuration().entry_for(evidence.cluster_id):
             evidence = replace(evidence, configured=entry.addresses)

@@ -31,8 +31,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, find
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.listing.key_labels import KeyLabelCache
-from hsmctl.sync.listing.password_wait import await_rotation
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
+from hsmctl.sync.listing.running_changes import await_rotation
 from hsmctl.sync.listing.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC

@@ -1,4 +1,6 @@
-"""A check that logs in between the setting and the storing of a new password."""
+"""A check beside an operation that has set a password but not stored it, or has created a user on only some HSMs."""
+
+from types import SimpleNamespace
 
 import pytest
 from support.healthy.checks import CRON_LINE
@@ -6,8 +8,9 @@ from support.routine.world import RoutineWorld
 from support.world import CLUSTER
 
 from hsmctl.access.actions import AccessAction
+from hsmctl.host.rules.user import HsmUser, Role
 from hsmctl.password.passwords import Passwords
-from hsmctl.sync.listing.password_wait import await_rotation
+from hsmctl.sync.listing.running_changes import await_rotation, settled_users
 
 pytestmark = pytest.mark.extended
 
@@ -78,3 +81,42 @@ def test_nobody_waits_for_a_rotation_that_has_stopped(world):
         during_rotation(world, kill)
     world.meanwhile = None
     assert seconds_of_wait(world) == 0
+
+
+CREATION = "user create billing --role crypto-user --sink secretsmanager:hsm/billing"
+
+
+@pytest.mark.parametrize(("arrives", "code"), [(True, 0), (False, 1)])
+def test_a_new_user_gets_a_moment_to_reach_the_last_hsm(world, arrives, code):
+    *_, users = world.consoles.cluster.users.values()
+    checks = []
+
+    def check_once():
+        if "billing" in users and not checks:
+            billing = users.pop("billing")
+            if arrives:
+                world.plane.timeline.later(5, lambda: users.update(billing=billing))
+            checks.append(world.type("status --host", "monitor"))
+            users.update(billing=billing)
+
+    world.meanwhile = check_once
+    world.type(CREATION)
+    assert checks[0].code == code, checks[0].out
+
+
+@pytest.mark.parametrize(
+    ("job", "seconds_ago", "cluster_id", "coverage", "count"),
+    [
+        (CREATION, 0, CLUSTER, "inconsistent", 2),
+        (CREATION, 0, CLUSTER, "full", 1),
+        (CREATION, 60, CLUSTER, "inconsistent", 1),
+        (CREATION, 0, "cluster-zzzzzzzzzzz", "inconsistent", 1),
+        (f"cluster tag {CLUSTER} owner=me", 0, CLUSTER, "inconsistent", 1),
+    ],
+)
+def test_users_are_listed_again_only_beside_a_change_of_one(world, job, seconds_ago, cluster_id, coverage, count):
+    assert world.type(job).code == 0
+    world.clock.sleep(seconds_ago)
+    listings = [(HsmUser(name="billing", role=Role.CRYPTO_USER, locked="false", coverage=coverage),)] * 2
+    settled_users(world.hsmctl(), cluster_id, SimpleNamespace(users=listings.pop))
+    assert 2 - len(listings) == count
