@@ -29,11 +29,12 @@ from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
-from hsmctl.change.rules.operation import Operation
+from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.io.certificate_rules import CertificateChecker
 from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.parked import intended_size
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.past_drills import PastDrill
 from hsmctl.cluster.rules.planned_change import find_planned_change
 from hsmctl.cluster.safety_checks import UNHEALTHY
@@ -220,7 +221,7 @@ class StatusChecks(Service):
                 size=size,
                 own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
-                deleted_watch=self._watch(cluster, clusters, options),
+                deleted_watch=None if _is_retiring(cluster, journal) else self._watch(cluster, clusters, options),
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -451,6 +452,17 @@ def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
     if options.timeout_hint and isinstance(outcome, Failed) and isinstance(outcome.error, TimedOut):
         return Failed(TimedOut(outcome.error.what, outcome.error.why, options.timeout_hint))
     return outcome
+
+
+def _is_retiring(cluster: Cluster, journal: Outcome[_Journal]) -> bool:
+    """Return whether `cluster delete` is still running, whose last step can take the cluster out of the settings."""
+    operations = value_or(journal, _Journal((), {})).uninterrupted
+    return any(
+        step.action == ClusterAction.DELETE_CLUSTER
+        for operation in operations
+        if operation.target == cluster.cluster_id and operation.state is OperationState.OPEN
+        for step in operation.plan.steps
+    )
 
 
 def _interrupted_titles(journal: Outcome[_Journal]) -> dict[str, str]:

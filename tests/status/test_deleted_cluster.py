@@ -213,3 +213,11 @@ def test_a_new_name_is_remembered_at_once(reader):
     change(reader, tags={"Name": "sales"})
     no_longer_listed(reader)
     assert "cluster up sales" in status(reader, "sales")
+
+
+def test_cluster_delete_says_how_the_alarm_ends(reader):
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    said = reader.type("hsmctl cluster delete orders")
+    assert "take it out of your monitors" in " ".join(said.split())
+    assert "config unset cluster.orders" in said
+    assert "the cluster is deleted" in status(reader)

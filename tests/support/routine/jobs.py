@@ -256,7 +256,7 @@ CLUSTER_JOBS = (
         "a second cluster goes",
         (
             f"cluster scale staging --to 0 --allow-outage retired {_STAGING_END}",
-            f"cluster delete staging {_STAGING_END}",
+            f"cluster delete staging --save {_STAGING_END}",
         ),
         (spare_host, _RESTORE, scenes.eight_days),
     ),
