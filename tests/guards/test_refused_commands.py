@@ -131,7 +131,11 @@ SCENES = (
     Scene(f"user delete ann {END}", (disputed_quorum,), refusal="quorum differs between HSMs"),
     Scene(f"user delete app_user {END}", refusal="app_user"),
     Scene(f"user repair ann {END}", refusal="does not need a repair"),
-    Scene(f"user replicate bob {END}", (BOB_ON_ONE_HSM, scenes._user("admin", HSMS[:1], mfa=True)), refusal="first"),
+    Scene(
+        f"user replicate bob {END}",
+        (BOB_ON_ONE_HSM, scenes._user("admin", HSMS[:1], mfa=True)),
+        refusal="cannot repair a user",
+    ),
     Scene("key disable --filter nothing", refusal="no matching key"),
     Scene(
         f"key rotate id:{usable('').identity.key_id.hex()} --rename-old old", (key_without_label,), refusal="no label"
