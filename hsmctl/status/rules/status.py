@@ -163,6 +163,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     age of its backups.
     """
     cluster = facts.cluster
+    yield from _judge_source(facts.region_clusters, StatusTopic.STATE, "restored clusters", lambda _: ())
     if facts.deleted_watch:
         yield deleted_cluster_problem(facts, facts.deleted_watch)
         yield from _judge_source(facts.backups, StatusTopic.BACKUP, "backups", lambda _: ())
