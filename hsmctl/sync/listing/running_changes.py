@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
+from typing import TYPE_CHECKING
 
 from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.time_limit import deadline_for_extras
@@ -13,8 +14,10 @@ from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.running import examine_open_operations
 from hsmctl.connection import Connection
-from hsmctl.host.io.cli_console import CliConsole
 from hsmctl.host.rules.user import INCONSISTENT, HsmUser
+
+if TYPE_CHECKING:
+    from hsmctl.host.io.cli_console import CliConsole
 
 _PROMOTE_PASSWORD = "promote-password"  # noqa: S105 - the step, as the journal names it
 _CLOCK_DIFFERENCE = timedelta(seconds=10)
