@@ -255,7 +255,7 @@ class FormWindow(Window[FormAnswer | Future[FormAnswer] | HsmctlError | None]):
         finally:
             self._pending_answer = None
             self.remove_class(COVER, update=False)
-            if self.is_active:
+            if self.is_active and self._fields.is_attached:  # the UI may have ended meanwhile
                 self._draw()
 
     @on(FieldList.Changed)
