@@ -152,6 +152,7 @@ async def test_checks_before_are_told_replica_by_replica() -> None:
         world.tokens.held[HSMS[1]].pop(3)
         world.clock.sleep(60)
         await stage.press("c")
+        await stage.settle()
         world.clock.sleep(240)
         await stage.press("c")
         await stage.press("down")
