@@ -14,6 +14,7 @@ from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
 from hsmctl.state.rules.roster import ClusterOutline
@@ -42,7 +43,9 @@ class DeletedClusters(Service):
         if has_keys(cluster) or cluster.source_backup_id:
             return False
         with suppress(HsmctlError):  # `status` reports a journal that cannot be read
-            return all(operation.target != cluster.cluster_id for operation in self.connection.operations.current())
+            operations = self.connection.operations.current()
+            plans = (operation.plan for operation in operations if operation.target == cluster.cluster_id)
+            return all(step.action != ClusterAction.CREATE_CLUSTER for plan in plans for step in plan.steps)
         return True
 
     def _of_backups(self, listed: Sequence[Cluster]) -> Iterator[Cluster]:

@@ -321,7 +321,9 @@ class StatusChecks(Service):
         names = options.ids
         if not all(map(is_id, names)):
             clusters = self._watched(self._read_clusters(()), options)  # AWS cannot be asked for a name
-            named_ids = {find_cluster(name, clusters).cluster_id for name in names}
+            living = [cluster for cluster in clusters if not cluster.state.is_deleted]
+            taken_names = {cluster.name for cluster in living}
+            named_ids = {find_cluster(name, living if name in taken_names else clusters).cluster_id for name in names}
             named_ids |= {cluster.cluster_id for cluster in clusters if self._is_reported_deleted(cluster, options)}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)

@@ -166,10 +166,12 @@ def test_no_advice_opens_a_limited_context_to_other_clusters(reader, end):
 
 
 @pytest.mark.parametrize("words", ["", "orders"])
-def test_an_empty_cluster_of_the_same_name_hides_nothing(reader, words):
+@pytest.mark.parametrize("end", [being_deleted, deleted])
+def test_an_empty_cluster_of_the_same_name_hides_nothing(reader, words, end):
     reader.type("hsmctl config set cluster.orders.min_azs 2")
     change(reader, OTHER, state=ClusterState.UNINITIALIZED)
-    deleted(reader)
+    reader.type(f"hsmctl cluster tag {OTHER} owner=me")
+    end(reader)
     assert "cluster up orders-restored" in status(reader, words)
 
 
