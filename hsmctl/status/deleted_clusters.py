@@ -24,7 +24,7 @@ class DeletedClusters(Service):
     """It sends no request while AWS lists an activated cluster for every name."""
 
     def named(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
-        """Return the newest deleted cluster for each name or id that no existing cluster has.
+        """Return the newest deleted cluster for each name or id that no existing cluster has; one with backups wins.
 
         Args:
             listed: What DescribeClusters shows for these names.
@@ -32,9 +32,13 @@ class DeletedClusters(Service):
         deleted = {}
         for name in names:
             matches = [cluster for cluster in _with_name(name, listed) if not self._is_empty_stranger(cluster)]
-            matches = matches or _with_name(name, self._of_backups(listed))
-            if matches and all(cluster.state.is_deleted for cluster in matches):
-                newest = max(matches, key=lambda cluster: str(cluster.created))
+            if not all(cluster.state.is_deleted for cluster in matches):
+                continue
+            with_backups = _with_name(name, self._of_backups(listed))
+            backed_up_ids = {cluster.cluster_id for cluster in with_backups}
+            restorable = [cluster for cluster in matches if cluster.cluster_id in backed_up_ids] or with_backups
+            if candidates := restorable or matches:
+                newest = max(candidates, key=lambda cluster: str(cluster.created))
                 deleted[newest.cluster_id] = newest
         return list(deleted.values())
 

@@ -37,6 +37,6 @@ def checking(number: int) -> Iterator[None]:
     """Surround the call of a check, which matters only to the tests in which it raises."""
     try:
         yield
-    except Exception:
+    except Exception:  # a check may refuse with any error
         reach(number)
         raise

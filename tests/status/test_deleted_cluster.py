@@ -223,3 +223,11 @@ def test_cluster_delete_says_how_the_alarm_ends(reader):
     assert "take it out of your monitors" in " ".join(said.split())
     assert "config unset cluster.orders" in said
     assert "the cluster is deleted" in status(reader)
+
+
+def test_a_deleted_namesake_without_backups_hides_no_backup(reader):
+    status(reader)
+    deleted(reader)
+    change(reader, created=NOW - timedelta(days=9))
+    change(reader, OTHER, created=NOW)
+    assert f"--from-backup {NEWEST.backup_id}" in status(reader, "orders")

@@ -578,7 +578,9 @@ class EvidenceChecks(Service):
         store_passwords = password_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
         return replace(situation, password_command=store_passwords)
 
-    def _add_host_report(self, evidence: ClusterEvidence, console: CliConsole, *, anchors: bool) -> ClusterEvidence:
+    def _add_host_report(
+        self, evidence: ClusterEvidence, console: CliConsole, deadline: float | None = None, *, anchors: bool
+    ) -> ClusterEvidence:
         """Add the host's connections and configured addresses, and the users, quorum values and trust anchors.
 
         `tokens` are the open quorum tokens.
@@ -588,7 +590,7 @@ class EvidenceChecks(Service):
         """
         retired_names = self.connection.context_of(evidence.cluster_id).retired_users
         hsms = console.hsms()
-        users = with_retired(settled_users(self.connection, evidence.cluster_id, console), retired_names)
+        users = with_retired(settled_users(self.connection, evidence.cluster_id, console, deadline), retired_names)
         evidence = replace(evidence, host=console.host, hsms_at_start=hsms, connected=len(hsms), users=users)
         if entry := console.configuration().entry_for(evidence.cluster_id):
             evidence = replace(evidence, configured=entry.addresses)
@@ -721,7 +723,9 @@ class EvidenceChecks(Service):
             with self.connection.console.open(evidence.cluster_id, host, skipped=skipped) as console:
                 chosen_host = console.host
                 evidence = replace(evidence, skipped_hosts=tuple(skipped))
-                evidence = self._add_host_report(evidence, console, anchors=type_named(evidence.hsm_type).has_mtls)
+                evidence = self._add_host_report(
+                    evidence, console, deadline, anchors=type_named(evidence.hsm_type).has_mtls
+                )
                 if EvidenceLevel.LOGIN not in levels:
                     return _count_hsms_again(evidence, console)
                 entry = console.configuration().entry_for(evidence.cluster_id)

@@ -28,7 +28,9 @@ def await_rotation(connection: Connection, cluster_id: str, user: str, deadline:
     _await_operations(connection, partial(_has_yet_to_store, cluster_id=cluster_id, user=user), deadline)
 
 
-def settled_users(connection: Connection, cluster_id: str, console: CliConsole) -> tuple[HsmUser, ...]:
+def settled_users(
+    connection: Connection, cluster_id: str, console: CliConsole, deadline: float | None = None
+) -> tuple[HsmUser, ...]:
     """List the users, and again if they differ while an operation changes one, which reaches the HSMs in turn."""
     began = connection.clock.now() - _CLOCK_DIFFERENCE
     users = console.users()
@@ -37,7 +39,8 @@ def settled_users(connection: Connection, cluster_id: str, console: CliConsole) 
         is_current = operation.state is OperationState.OPEN or (operation.updated_at or began) > began
         return operation.target == cluster_id and operation.plan.noun in ("user", "kms") and is_current
 
-    if any(user.coverage == INCONSISTENT for user in users) and _await_operations(connection, changes_users, None):
+    differ = any(user.coverage == INCONSISTENT for user in users)
+    if differ and _await_operations(connection, changes_users, deadline):
         return console.users()
     return users
 

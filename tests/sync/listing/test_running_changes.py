@@ -120,3 +120,15 @@ def test_users_are_listed_again_only_beside_a_change_of_one(world, job, seconds_
     listings = [(HsmUser(name="billing", role=Role.CRYPTO_USER, locked="false", coverage=coverage),)] * 2
     settled_users(world.hsmctl(), cluster_id, SimpleNamespace(users=listings.pop))
     assert 2 - len(listings) == count
+
+
+def test_the_wait_for_a_user_ends_before_the_deadline(world):
+    users = (HsmUser(name="billing", role=Role.CRYPTO_USER, locked="false", coverage="inconsistent"),)
+
+    def seconds_of_listing():
+        began = world.clock.monotonic()
+        connection = world.hsmctl(folder=world.folder / "monitor")
+        settled_users(connection, CLUSTER, SimpleNamespace(users=lambda: users), began + 10)
+        return world.clock.monotonic() - began
+
+    assert during_rotation(world, seconds_of_listing) == pytest.approx(5)
