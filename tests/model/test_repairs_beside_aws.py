@@ -433,7 +433,8 @@ def test_the_advised_wait_outlasts_a_degraded_cluster():
 
 def test_the_advice_says_whether_waiting_is_enough():
     with with_fault(is_dead, "plain") as scene:
-        assert "Waiting is enough, too: 2 HSMs still work" in scene.run("status orders").out
+        advice = scene.run("status orders").out
+        assert "You can also wait for AWS's replacement, which keeps the address: 2 HSMs still work" in advice
         scene.cluster.set_dead(list(scene.cluster.hsms)[1], is_dead=True)
         scene.cloud.timeline.sleep(10 * MINUTE)
         assert "only 1 HSM still works" in scene.run("status orders").out

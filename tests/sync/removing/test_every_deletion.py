@@ -120,7 +120,7 @@ def test_the_advice_and_the_preview_agree_and_a_risk_outlives_its_hsm(scene_name
         advice = advice_of(scene, line)
         is_reported = bool(RISK.search(advice))
         if is_reported:
-            assert "Waiting is enough" not in advice
+            assert "You can also wait" not in advice
             assert "--repair" not in advice
         if has_failed(scene):  # a working HSM has no preview: its plan lists the keys, and then refuses
             assert "hsmctl hsm add" in advice or "--repair" in advice

@@ -658,7 +658,7 @@ def waiting_advice(failed: Hsm, situation: Situation) -> str:
     if working_count >= REDUNDANT_MINIMUM and situation.leaving(failed.hsm_id).doubt:
         return "AWS's replacement keeps the address, but the counts do not show whether a key would be lost with it."
     if working_count >= REDUNDANT_MINIMUM:
-        return f"Waiting is enough, too: {working_count} HSMs still work, and AWS's replacement keeps the address."
+        return f"You can also wait for AWS's replacement, which keeps the address: {working_count} HSMs still work."
     how_many = "only 1 HSM still works" if working_count else "no HSM works"
     return f"AWS's replacement keeps the address, but waiting may not be enough: {how_many}."
 
