@@ -210,6 +210,13 @@ def test_an_issuer_that_is_added_must_continue_the_stored_one():
     check(breaks(leaf(), leaf(), WHOLE, [*WHOLE, changed]), "another key identifier")
 
 
+@pytest.mark.parametrize(
+    ("value", "words"), [(purposes(CODE), ""), (levels(2), ""), (OTHER_IDENTIFIER, "another key identifier")]
+)
+def test_a_cross_certificate_may_permit_less_than_the_root_that_stays(value, words):
+    check(breaks(leaf(), leaf(), WHOLE, [*WHOLE, ROOT.certificate(OTHER_ROOT, value)]), words)
+
+
 def test_a_chain_takes_the_issuer_whose_key_identifier_is_named():
     longer = ISSUING.certificate(ROOT, OTHER_IDENTIFIER, days=999)
     assert CertificateChain.of(leaf(), [longer, ISSUING_CERTIFICATE], NOW).path[1] == ISSUING_CERTIFICATE

@@ -110,6 +110,8 @@ class Continuity:
             if added in self.before or (old and added == new):
                 continue
             earlier = [ca for ca in self.before if has_same_key(ca, added) and acts_as_ca(ca, self.before)]
+            if not is_root(added) and any(is_root(ca) and _stands_for(added, ca) for ca in earlier):
+                continue  # a cross-certificate often permits less than the root, which clients keep
             differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
             yield from min(differences, key=len, default=())  # it is enough to continue one of them
         known = _ambiguous_authorities(old, self.before) if old else []
