@@ -183,3 +183,12 @@ def test_an_import_warns_of_a_second_ca_with_the_same_name(world, has_key_in_fil
     else:
         imported = import_certificates(world, "--label tools --chain", *chain)
     assert "two stored CAs have the name CN=Issuing" in imported.err
+
+
+@pytest.mark.parametrize("line", ["key import key.pem --for sign", "key cert import key.pem --chain"])
+def test_an_import_that_stores_nothing_has_no_way_back(world, line):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
+    namesake = Holder(ISSUING.subject)
+    tools = Holder("CN=tools", ca=False)
+    import_key(world, tools, "tools", tools.certificate(namesake), namesake.certificate(ROOT))
+    assert "to go back" not in world.do(f"{line} --label tools --if-missing").err

@@ -292,9 +292,12 @@ def import_certificate(
     _note_skipped_certificates(session, choice, file_certificates, certificate_with_chain.certificates, chain=chain)
     if key_name and not key_id:
         _advise_id(session, replicas[0], key_name, stored)
+    is_new = session.out.changed is not False
     warnings = (
         *validity_warnings(certificate, connection.clock.now()),
-        *connection.use(KeyCertificates).chain_warnings(replicas, (stored, *issuers), seconds=choice.seconds),
+        *connection.use(KeyCertificates).chain_warnings(
+            replicas, (stored, *issuers), is_new=is_new, seconds=choice.seconds
+        ),
     )
     return show_imported(
         session, choice, CERTIFICATE_IMPORTED, stored, certificate.says, None, issuers, warnings=warnings

@@ -211,6 +211,7 @@ def import_key(
     if if_missing:
         check_no_duplicate(allow_duplicate=wanted.allow_duplicate)
         objects = use(ExistingKeys).find_imported(choice.single_token(), imported, wanted, with_id=was_typed("key_id"))
+    is_new = not objects
     if objects:
         report_existing(session, objects[0])
     else:
@@ -221,7 +222,7 @@ def import_key(
     chain = [part for part in objects if part.is_certificate]
     warnings = (
         *validity_warnings(imported, session.connection.clock.now()),
-        *use(KeyCertificates).chain_warnings(choice.single_token(), chain, seconds=choice.seconds),
+        *use(KeyCertificates).chain_warnings(choice.single_token(), chain, is_new=is_new, seconds=choice.seconds),
     )
     return show_imported(session, choice, IMPORTED, key, imported.says, wanted, certificates, warnings=warnings)
 

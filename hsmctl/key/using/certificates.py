@@ -321,8 +321,10 @@ class KeyCertificates(Service):
 
         return self.connection.token_opener.read(replicas, seconds, count)
 
-    def chain_warnings(self, replicas: Sequence[Replica], imported: Sequence[Key], *, seconds: float) -> list[str]:
-        """Return what the CAs of an imported chain break, and the older certificates that they renew."""
+    def chain_warnings(
+        self, replicas: Sequence[Replica], imported: Sequence[Key], *, is_new: bool, seconds: float
+    ) -> list[str]:
+        """Return the older certificates that the CAs of an imported chain renew, and what a new chain breaks."""
         if not any(map(is_ca_certificate, imported)):
             return []
 
@@ -331,7 +333,7 @@ class KeyCertificates(Service):
             search.try_certificates()
             stored = [key for key in search.keys if any(key.der == member.der for member in imported)]
             now = self.clock.now()
-            breaks = added_chain_warnings(imported, search.keys, now)
+            breaks = added_chain_warnings(imported, search.keys, now) if is_new else []
             return [*breaks, *renewed_issuer_warnings(stored, search.keys, now)]
 
         return self.connection.token_opener.read(replicas, seconds, read)
