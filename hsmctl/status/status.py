@@ -324,7 +324,7 @@ class StatusChecks(Service):
             living = [cluster for cluster in clusters if not cluster.state.is_deleted]
             taken_names = {cluster.name for cluster in living}
             named_ids = {find_cluster(name, living if name in taken_names else clusters).cluster_id for name in names}
-            named_ids |= {cluster.cluster_id for cluster in clusters if self._is_reported_deleted(cluster, options)}
+            named_ids |= {cluster.cluster_id for cluster in clusters if self._watch(cluster, clusters, options)}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
         clusters = self._watched(self._read_clusters(cluster_ids), options)
@@ -350,6 +350,9 @@ class StatusChecks(Service):
 
     def _watch(self, cluster: Cluster, clusters: Sequence[Cluster], options: StatusOptions) -> DeletedWatch | None:
         if not self._is_reported_deleted(cluster, options):
+            return None
+        has_successor = any(other.name == cluster.name and other.state.in_service for other in clusters)
+        if has_successor and cluster.cluster_id not in self._watched_names(options):
             return None
         end = forgetting_fix(self.context, cluster, clusters) or Fix(says="Activate the new cluster of that name.")
         if options.ids:

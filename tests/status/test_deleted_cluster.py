@@ -231,3 +231,18 @@ def test_a_deleted_namesake_without_backups_hides_no_backup(reader):
     change(reader, created=NOW - timedelta(days=9))
     change(reader, OTHER, created=NOW)
     assert f"--from-backup {NEWEST.backup_id}" in status(reader, "orders")
+
+
+@pytest.mark.parametrize("words", ["", "orders"])
+def test_a_successor_has_the_name_while_the_old_cluster_is_being_deleted(reader, words):
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    change(reader, OTHER)
+    being_deleted(reader)
+    assert "If it is retired" not in status(reader, words)
+
+
+def test_a_successor_does_not_hide_a_cluster_that_is_named_by_id(reader):
+    reader.type(f"hsmctl config set cluster.{CLUSTER}.min_azs 2")
+    change(reader, OTHER)
+    being_deleted(reader)
+    assert "none of its keys can be used" in status(reader)
