@@ -15,6 +15,7 @@ have it yet, so the path is followed further in the next round.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from itertools import product
 
 from hsmctl.host.rules.probe import PORTS
 from hsmctl.net.endpoints import Endpoints, is_interface_of, split_client
@@ -433,7 +434,10 @@ class _Round:
         return True
 
     def _follow_appliance(self, subnet: Subnet, target: str, destination: Endpoint) -> bool:
-        """Follow a route to an instance or interface, and go on from each subnet of that instance."""
+        """Follow a route to an instance or interface, and go on from each subnet of that instance.
+
+        The requests of a client outside AWS may come out of a tunnel there, so they are followed to the HSMs too.
+        """
         region = self._region(subnet.vpc_id)
         select_by = SelectBy.BY_INSTANCE if target.startswith("i-") else SelectBy.BY_ID
         self._needed.add(NetworkKind.INTERFACES, region, select_by, target)
@@ -446,6 +450,9 @@ class _Round:
         for arm in arms:
             self._needed.add_security_groups(arm, region)
         subnets = [self._snapshot.subnets.get(arm.subnet_id) for arm in arms]
+        if not destination.vpc_id:
+            for arm_subnet, hsm in product(subnets, self._hsms):
+                self._follow_subnet(arm_subnet, hsm)
         are_unfinished = [self._follow_subnet(arm_subnet, destination) for arm_subnet in subnets]
         return any(are_unfinished)
 

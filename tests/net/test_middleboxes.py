@@ -13,6 +13,7 @@ from support.net.inspected_networks import (
     tunnel_between_vpcs,
     with_appliance,
 )
+from support.net.network_cases import SITE
 from support.net.network_rows import (
     ANYWHERE,
     entry,
@@ -185,6 +186,15 @@ def test_an_appliance_may_have_a_tunnel_beside_the_vpn_of_another_site() -> None
     document = appliance_with_tunnel()
     row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = [{"GatewayId": "vgw-1"}]
     assert is_only_a_note(add_partner(document))
+
+
+def test_requests_out_of_a_tunnel_are_followed_through_a_transit_gateway() -> None:
+    document = with_appliance("sn-f1") | {"client": scenario("vpn")["client"]}
+    admit_only(document, SITE)
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(SITE, "tgw-1"))
+    for table_id in ("rtb-sn-f1", "rtb-sn-f2"):
+        row(document, "RouteTables", table_id)["Routes"][-1] = route("10.0.0.0/16", "tgw-1")
+    assert is_only_a_note(document)
 
 
 def test_a_tunnel_between_appliances_in_two_vpcs_is_only_a_note() -> None:
