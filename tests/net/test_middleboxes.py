@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import (
+    add_subnet,
     admit_only,
     appliance_with_tunnel,
     appliance_with_two_arms,
@@ -199,6 +200,22 @@ def test_requests_out_of_a_tunnel_are_followed_through_a_transit_gateway() -> No
 
 def test_a_tunnel_between_appliances_in_two_vpcs_is_only_a_note() -> None:
     assert is_only_a_note(tunnel_between_vpcs())
+
+
+@pytest.mark.parametrize(("make", "vpc_id"), [(appliance_with_tunnel, "vpc-h"), (tunnel_between_vpcs, "vpc-c")])
+def test_the_default_route_of_another_subnet_rules_out_no_tunnel(make, vpc_id) -> None:
+    document = make()
+    cidr = row(document, "NetworkInterfaces", "eni-in")["PrivateIpAddress"].replace("20.6", "30.0/24")
+    add_subnet(document, "other", vpc_id, cidr, route(ANYWHERE, "tgw-1"))
+    assert is_only_a_note(document)
+
+
+@pytest.mark.parametrize(("table_id", "cidr"), [("rtb-in", ANYWHERE), ("rtb-other", SITE)])
+def test_no_tunnel_is_assumed_in_place_of_a_deleted_gateway(table_id: str, cidr: str) -> None:
+    document = appliance_with_tunnel()
+    add_subnet(document, "other", "vpc-h", "10.0.30.0/24", route(ANYWHERE, "igw-1"))
+    row(document, "RouteTables", table_id)["Routes"][-1] = route(cidr, "tgw-1") | {"State": "blackhole"}
+    assert as_collected(document).verdict == "blocked"
 
 
 def test_no_tunnel_is_assumed_beside_a_peering_that_lacks_its_routes() -> None:

@@ -353,12 +353,13 @@ def _may_cross_direct_connect(path: PacketPath, vpc_id: str) -> bool:
     return vpc_id in vpc_ids and (path.destination.vpc_id in vpc_ids or not missing_route_target(path, vpc_id))
 
 
-def _may_have_tunnel(path: PacketPath, vpc_id: str) -> bool:
+def _may_have_tunnel(path: PacketPath, vpc_id: str, route: Route) -> bool:
     """Return whether an appliance may be the VPC's only link to a destination outside AWS.
 
     It is not if a gateway serves that address, or a table of the VPC sends it to one, or would while its link is up.
     """
-    if path.destination.vpc_id or _has_route_to(path, vpc_id, (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY)):
+    gateway_kinds = (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY)
+    if path.destination.vpc_id or _has_route_to(path, vpc_id, gateway_kinds, route):
         return False
     answers = {links.serves for links in path.possible_gateways().values()}
     if any(table.propagating for table in path.snapshot.tables.values() if table.vpc_id == vpc_id):
@@ -373,7 +374,7 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
     if appliance_subnet is not None and appliance_subnet.id not in path.left_subnets:
         path.cross_subnet_border((appliance_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, interface) if interface else route.target, via=True)
-    if _may_have_tunnel(path, subnet.vpc_id):
+    if _may_have_tunnel(path, subnet.vpc_id, route):
         path.unmodelled = path.steps[-1].id
     if interface is not None:
         path.add_findings(*_check_appliance(path, interface))
@@ -383,7 +384,7 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
         if route.kind is TargetKind.INTERFACE:
             path.add_findings(_unread_device_finding(path, "NetworkInterfaces", subnet, route))
         _enter_destination_subnet(path)
-    elif far_end := _far_end_of_tunnel(path, subnet.vpc_id):
+    elif far_end := _far_end_of_tunnel(path, subnet.vpc_id, route):
         path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, far_end), via=True)
         _pass_unknown_device(path, route)
         _leave_appliance(path, far_end)
@@ -391,7 +392,7 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
         _leave_appliance(path, interface)
 
 
-def _far_end_of_tunnel(path: PacketPath, vpc_id: str) -> Interface | None:
+def _far_end_of_tunnel(path: PacketPath, vpc_id: str, route: Route) -> Interface | None:
     """Return the appliance through which a destination in another VPC answers, if only a tunnel can lead there.
 
     It cannot be told from a broken path if AWS connects the two VPCs, or a route shows that it did.
@@ -400,18 +401,31 @@ def _far_end_of_tunnel(path: PacketPath, vpc_id: str) -> Interface | None:
     subnet = path.destination.subnet
     if subnet is None or subnet.vpc_id == vpc_id or missing_route_target(path, vpc_id):
         return None
-    if _has_route_to(path, vpc_id, (TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY)):
+    if _has_route_to(path, vpc_id, (TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY), route):
         return None
     table = snapshot.table_of(subnet)
     way_back = choose_route(table, path.flow.source.address) if table else None
     return snapshot.interface_named(way_back.route.target) if way_back else None
 
 
-def _has_route_to(path: PacketPath, vpc_id: str, kinds: Collection[TargetKind]) -> bool:
-    """Return whether any table of the VPC sends the packet to a target of these kinds."""
-    tables = (table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id)
-    choices = filter(None, (choose_route(table, path.destination.address) for table in tables))
-    return any(choice.route.kind in kinds for choice in choices)
+def _has_route_to(path: PacketPath, vpc_id: str, kinds: Collection[TargetKind], to_appliance: Route) -> bool:
+    """Return whether any table of the VPC sends the packet to a target of these kinds.
+
+    A wider route than `to_appliance`, such as a default route, counts only in the appliance's own subnets. Elsewhere it
+    says nothing about this destination.
+    """
+    snapshot = path.snapshot
+    appliance = snapshot.interface_named(to_appliance.target)
+    arms = snapshot.interfaces_beside(appliance) if appliance else []
+    own_subnets = filter(None, (snapshot.subnets.get(arm.subnet_id) for arm in arms))
+    own_tables = [snapshot.table_of(subnet) for subnet in own_subnets]
+    for table in snapshot.tables.values():
+        choice = choose_route(table, path.destination.address) if table.vpc_id == vpc_id else None
+        if choice is None or choice.route.kind not in kinds:
+            continue
+        if table in own_tables or any(cidr.covers(choice.cidr) for cidr in to_appliance.cidrs):
+            return True
+    return False
 
 
 def _appliance_id(snapshot: Snapshot, interface: Interface) -> str:
