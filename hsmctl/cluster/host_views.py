@@ -14,6 +14,7 @@ from hsmctl.base.errors import DeviceError, Unreachable
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.time_limit import seconds_left
+from hsmctl.cluster.planned_changes import PlannedChanges
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.staying import HostView
 from hsmctl.connection import Service
@@ -91,8 +92,13 @@ class HostViews(Service):
             entry = console.configuration().entry_for(cluster.cluster_id)
             configured = {*entry.addresses} if entry else set()
             # A client learns of the other HSMs from the first that answers, so this one has tried only those it knows.
-            has_tried_all = all(configured & {hsm.address, hsm.address6} for hsm in cluster.active_hsms)
-            return HostView(host, 0) if has_tried_all else None
+            untried_ids = {hsm.hsm_id for hsm in cluster.active_hsms if not configured & {hsm.address, hsm.address6}}
+            return None if untried_ids and not self._are_leaving(cluster, untried_ids) else HostView(host, 0)
+
+    def _are_leaving(self, cluster: Cluster, hsm_ids: set[str]) -> bool:
+        """Return whether a running change deletes these HSMs and keeps others; it first takes them off the hosts."""
+        planned = self.use(PlannedChanges).find(cluster, self.clock.now())
+        return planned is not None and not planned.is_parking and hsm_ids <= planned.leaving_ids
 
     def _unblocked(self, cluster: Cluster, views: Sequence[HostView]) -> list[HostView]:
         """Leave out the hosts that the network's configuration keeps from an HSM."""

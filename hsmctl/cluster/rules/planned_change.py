@@ -58,6 +58,11 @@ class PlannedChange:
         return self.operation.plan.cluster_id is None
 
     @property
+    def leaving_ids(self) -> set[str]:
+        """The HSMs that it deletes."""
+        return {deletion.hsm for deletion in self._deletions}
+
+    @property
     def deleted_ids(self) -> set[str]:
         """The HSMs whose deletion AWS has accepted."""
         done_steps = (record.step for record in self.operation.steps if record.state is StepState.DONE)
@@ -138,7 +143,7 @@ class PlannedChange:
         addresses -= hsm_addresses(cluster)
         changing_ids = set()
         if _updates_hosts(self.operation.plan.steps):
-            changing_ids = {deletion.hsm for deletion in self._deletions}
+            changing_ids = self.leaving_ids
         if _updates_hosts(self.steps_left):
             changing_ids |= self._new_ids(cluster)
             addresses |= {deletion.address for deletion in self._deletions}

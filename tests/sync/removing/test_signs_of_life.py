@@ -178,6 +178,30 @@ def test_a_host_that_reaches_no_hsm_delays_a_parking_until_a_later_metric(fault)
         assert MINUTE <= min(waits_before_deletion) <= 6 * MINUTE
 
 
+@pytest.mark.parametrize(("has_dead_hsm", "code"), [(False, ExitCode.OK), (True, ExitCode.CONFLICT)])
+def test_a_host_still_counts_after_the_leaving_address_was_removed_from_it(has_dead_hsm, code):
+    with team_of_orders() as (team, laptop):
+        break_hosts(team, "refused by TLS")
+        leaving_id, staying_id, _ = team.orders.hsms
+        team.orders.hsms[staying_id].is_mute = has_dead_hsm
+        team.orders.set_dead(staying_id, is_dead=has_dead_hsm)
+        assert laptop.run(f"hsm remove {leaving_id} --update-clients {UNEQUAL} {CONFIRM}").code == code
+        assert (leaving_id in team.orders.hsms) == has_dead_hsm
+
+
+@pytest.mark.parametrize("line", [PARK, "cluster scale orders --to 2 --no-update-clients --allow-stale-clients test"])
+def test_a_host_that_lacks_other_addresses_stops_no_deletion_without_metrics(line):
+    with team_of_orders() as (team, laptop):
+        break_hosts(team, "refused by TLS")
+        for host in team.hosts.values():
+            host.addresses = host.addresses[:1]
+        for hsm in team.orders.hsms.values():
+            hsm.measured_from = team.cloud.timeline.now + DAY
+        team.cloud.timeline.sleep(HOUR)
+        ran = laptop.run(f"{line} {UNEQUAL} --allow-last-copy test {CONFIRM}")
+        assert ran.code == ExitCode.OK, ran.err
+
+
 def test_a_hold_that_is_set_during_that_wait_stops_the_deletion():
     with team_of_orders(size=1) as (team, laptop):
         break_hosts(team, "no route")
