@@ -354,7 +354,8 @@ class StatusChecks(Service):
         has_successor = any(other.name == cluster.name and other.state.in_service for other in clusters)
         if has_successor and cluster.cluster_id not in self._watched_names(options):
             return None
-        end = forgetting_fix(self.context, cluster, clusters) or Fix(says="Activate the new cluster of that name.")
+        beside_namesake = Fix(says="Activate the new cluster of that name, or remove its section from the settings.")
+        end = forgetting_fix(self.context, cluster, clusters) or beside_namesake
         if options.ids:
             end = Fix(says="Leave it out of this command.")
         has_section_by_id = cluster.cluster_id in self.context.cluster

@@ -175,6 +175,15 @@ def test_an_empty_cluster_of_the_same_name_hides_nothing(reader, words, end):
     assert "cluster up orders-restored" in status(reader, words)
 
 
+def test_the_alarm_beside_an_empty_namesake_ends_without_activating_it(reader):
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    change(reader, OTHER, state=ClusterState.UNINITIALIZED)
+    deleted(reader)
+    assert "remove its section" in status(reader)
+    reader.type("hsmctl config unset cluster.orders")
+    assert "deleted" not in status(reader, "", 0)
+
+
 def test_a_restore_under_way_takes_the_name_over(reader):
     change(reader, OTHER, state=ClusterState.CREATE_IN_PROGRESS, source_backup_id=NEWEST.backup_id)
     deleted(reader)
