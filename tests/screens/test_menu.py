@@ -86,3 +86,15 @@ async def test_no_hsm_takes_the_place_of_the_selected_one():
         await stage.sees("↑↓ select a row")
         await stage.press("down")
         await stage.misses("↑↓ select a row")
+
+
+@pytest.mark.parametrize("no_color", ["", "1"])
+async def test_the_entry_that_enter_runs_stands_out(no_color, monkeypatch):
+    if no_color:
+        monkeypatch.setenv("NO_COLOR", no_color)
+    async with opened() as stage:
+        await stage.press("full_stop", "slash", *"show")
+        menu = stage.app.screen.query_one("#actions")
+        styles = [stage.app.screen.get_style_at(menu.region.x + 2, menu.region.y + row) for row in (0, 1)]
+        selected_look, other_look = ((style.bgcolor, bool(style.reverse)) for style in styles)
+        assert selected_look != other_look
