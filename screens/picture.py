@@ -20,7 +20,7 @@ from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.frame.export import svg
 from hsmctl.screens.frame.unavailable_command import find_command
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
-from hsmctl.screens.widgets.theme import COVER
+from hsmctl.screens.widgets.window import busy_workers
 
 _log = logging.getLogger(__name__)
 
@@ -104,7 +104,7 @@ async def _wait_for_data(app: HsmctlApp, pilot: Pilot[None]) -> None:
     await pilot.pause()
     try:
         async with asyncio.timeout(WAIT_SECONDS):
-            while _is_busy(app):
+            while busy_workers(app):
                 await _wait_for_workers(app)
                 await pilot.pause()  # their results may start others
     except TimeoutError:
@@ -117,16 +117,5 @@ async def _wait_for_workers(app: HsmctlApp) -> None:
 
     Textual's own wait raises if a worker is cancelled, which happens whenever a newer read replaces an older one.
     """
-    while _is_busy(app):  # noqa: ASYNC110 - Textual has no event for this
+    while busy_workers(app):  # noqa: ASYNC110 - Textual has no event for this
         await asyncio.sleep(_POLL_SECONDS)
-
-
-def _is_busy(app: HsmctlApp) -> bool:
-    """Return whether a worker is still running that the picture must wait for.
-
-    The workers of the group `plan` run for as long as a form or plan is open. They do not count while its window waits
-    for the user. They do count while the top window has the class `COVER`, which only blocks the screen until the next
-    window is ready.
-    """
-    is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
-    return any(not (worker.is_finished or (is_asking and worker.group == "plan")) for worker in app.workers)

@@ -25,7 +25,7 @@ from hsmctl.screens.state.background.asking import NotAsked, may_sign_in, permit
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
-from hsmctl.screens.widgets.window import Frame, Window
+from hsmctl.screens.widgets.window import Frame, Window, busy_workers
 
 OPEN_SECONDS = 120.0
 """The time after which an unanswered window closes as if it were cancelled."""
@@ -127,7 +127,7 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
         # On the event loop, because this thread can be ahead of the code that gives the permit.
         permit = app.call_from_thread(permit_of, active_worker.get(None))
         if prompt.kind in _SIGN_IN:
-            if permit is None and not app.call_from_thread(may_sign_in, app.workers):
+            if permit is None and not app.call_from_thread(lambda: may_sign_in(busy_workers(app))):
                 raise SignInNotAsked(prompt)
             return show_window(prompt, "sign in to AWS")
         if permit is None:

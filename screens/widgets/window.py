@@ -7,9 +7,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
-from textual.app import ComposeResult
+from textual.app import App, ComposeResult
 from textual.await_complete import AwaitComplete
 from textual.binding import Binding, BindingType
 from textual.containers import HorizontalGroup, VerticalScroll
@@ -17,12 +17,13 @@ from textual.content import Content
 from textual.events import Click
 from textual.screen import ModalScreen
 from textual.widgets import Button, Static
+from textual.worker import Worker
 
 from hsmctl.base.text_format import printable
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import ROLES, Spans, content
 from hsmctl.screens.widgets.key_queue import key_queue_of
-from hsmctl.screens.widgets.theme import WINDOW_CSS
+from hsmctl.screens.widgets.theme import COVER, WINDOW_CSS
 
 Result = TypeVar("Result")
 
@@ -55,6 +56,17 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
         if scrolls and self.scroll_y < max(1, self.max_scroll_y):
             keys.insert(0, "▼ more")
         self.border_subtitle = " · ".join(keys)
+
+
+def busy_workers(app: App[Any]) -> list[Worker[Any]]:
+    """Return the workers that are running, and do not only wait for the operator.
+
+    The workers of the group `plan` run for as long as a form or plan is open. They do not count while its window waits
+    for the user. They do count while the top window has the class `COVER`, which only blocks the screen until the next
+    window is ready.
+    """
+    is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
+    return [worker for worker in app.workers if not (worker.is_finished or (is_asking and worker.group == "plan"))]
 
 
 def button_row(*buttons: Button) -> HorizontalGroup:

@@ -209,6 +209,20 @@ async def test_r_signs_in_also_on_a_screen_that_reads_its_own_data(tmp_path, mon
         await sign_in(stage)
 
 
+async def test_an_expired_sign_in_waits_while_a_form_is_filled_in(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await stage.enter("manifest")
+        await stage.sees("Sign with key")
+        expire_sign_in(stage, PromptKind.MFA_CODE, monkeypatch)
+        world.clock.sleep(NEVER)
+        refresh = stage.app.look()
+        await stage.until(lambda: refresh.is_finished or isinstance(stage.app.screen, PasswordWindow), "the refresh")
+        assert not isinstance(stage.app.screen, PasswordWindow)
+        await stage.press("escape")
+        await stage.pilot.press("r")
+        await sign_in(stage)
+
+
 async def test_a_refresh_signs_in_for_a_running_plan(tmp_path, monkeypatch):
     async with open_ui(tmp_path) as (stage, world):
         expire_sign_in(stage, PromptKind.MFA_CODE, monkeypatch)
