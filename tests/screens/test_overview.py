@@ -292,3 +292,10 @@ async def test_a_problem_leaves_the_layout_of_the_cards_as_it_is(count):
         await stage.press("r")
         await stage.sees("Problems (1)")
         assert await layouts() == calm
+
+
+async def test_clients_without_a_source_are_not_taken_for_no_clients():
+    world = healthy()
+    world.source = ""
+    async with started(world, (80, 24), context=world.context) as stage:
+        await stage.sees("1 client not checked.")

@@ -153,6 +153,8 @@ def no_client_lines(status: ClusterStatus | None) -> list[Spans]:
         return READING
     if isinstance(status.facts.reach, Failed):
         return [(SPACE, sign(Mark.UNREADABLE), SPACE, (str(status.facts.reach.error), TextRole.MUTED))]
+    if names := status.facts.unchecked_clients:
+        return [((f"{pluralize(len(names), 'client')} not checked. Press 5 to see why.", TextRole.MUTED),)]
     says = "No client to check. Press 5 to add one." if status.cluster.hsms else "No HSM"
     return [((says, TextRole.MUTED),)]
 
