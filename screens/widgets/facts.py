@@ -20,9 +20,10 @@ from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.column import wrap_spans, wrap_text
 from hsmctl.screens.widgets.detail import fact_lines, heading, note_lines
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
-from hsmctl.screens.widgets.repair_text import repair_lines
+from hsmctl.screens.widgets.repair_text import alternative_text, repair_lines
 from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.status.rules.problem import Cause, Problem
+from hsmctl.sync.rules.advice.problem_end import is_dismissal
 
 Fact = tuple[str, str]
 
@@ -157,6 +158,9 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
             lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0))]
         else:
             lines += wrap_spans((("   next  ", TextRole.MUTED), (next_step_text(problem), TextRole.ACCENT)), width - 1)
+            alternatives = problem.remedy.repair.alternatives if problem.remedy.repair else ()
+            for dismissal in filter(is_dismissal, alternatives):
+                lines += muted_lines(alternative_text(dismissal), width - 1, 3)
     return lines
 
 

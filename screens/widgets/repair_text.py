@@ -13,8 +13,9 @@ from hsmctl.base.marks import Mark
 from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
+from hsmctl.sync.rules.advice.problem_end import is_dismissal
 from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair, RepairRow
-from hsmctl.sync.rules.evidence.cluster_evidence import StepAction
+from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 
@@ -44,7 +45,7 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
         if other.action is StepAction.EVIDENCE:
             keys += keycap("e", "Ask AWS Support instead")
         else:
-            notes.append(f"Instead: {' '.join(other.lines)}")
+            notes.append(alternative_text(other))
     if due.command and not repair.is_running:
         keys += keycap("Y", "Copy command")
     note_lines = [line for note in notes if note for line in wrap_spans((SPACE, (note, TextRole.MUTED)), room.width)]
@@ -58,6 +59,13 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     if len(spaced) <= room.height:
         return spaced
     return [*rows, *warning, *note_lines, *key_lines]  # what does not fit is cut from the end
+
+
+def alternative_text(step: NextStep) -> str:
+    """Return a step that can be taken instead of the due one. A dismissal keeps its condition."""
+    if is_dismissal(step):
+        return f"Instead: {step.sentence.removesuffix('.')}: " + step.command
+    return f"Instead: {' '.join(step.lines)}"
 
 
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
