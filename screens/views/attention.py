@@ -17,6 +17,7 @@ from hsmctl.screens.frame.problem_panel import problem_columns, problem_keys, sh
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import CHECK, FILTER, FIX, OPEN
 from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.verdicts.problem_names import problem_name
 from hsmctl.screens.views.fleet.table import fleet_verdict
 from hsmctl.screens.widgets.check_verdict import hsm_tiles
 from hsmctl.screens.widgets.facts import problem_lines
@@ -78,7 +79,7 @@ class AttentionScreen(OverallScreen):
         """Describe the selected finding in full."""
         problem = self.problems.current
         if problem:
-            return (problem.brief or "finding", problem_lines((problem,), width))
+            return (problem_name(problem) or "finding", problem_lines((problem,), width))
         return None
 
     def action_open(self) -> None:

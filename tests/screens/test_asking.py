@@ -306,6 +306,13 @@ async def test_a_refused_password_is_sent_once_and_is_to_be_typed_again(tmp_path
         await stage.misses("stopped")
 
 
+async def test_the_details_of_a_refused_password_have_its_name_as_their_title(tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        await check(stage, "wrong horse")
+        await stage.press("exclamation_mark", "d")
+        await stage.sees("─ A login was refused ─")
+
+
 async def test_an_earlier_check_without_a_password_is_no_fault_of_the_network(tmp_path):
     async with open_ui(tmp_path) as (stage, world):
         await check(stage, ":keys")
