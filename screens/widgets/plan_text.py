@@ -222,7 +222,7 @@ def _hsm_effects(plan: Plan, cluster: Cluster) -> Iterator[tuple[str, str]]:
         reused = any(StepHsm.of(step.inputs).address for step in plan.steps if step.action == ClusterAction.CREATE_HSM)
         if addresses:
             fate = "used again" if reused else "released"
-            yield "IP address", f"{addresses} is {fate}"
+            yield "IP address", f"{addresses} will be {fate}"
         adds_first = counts[1] > counts[0]
         if deleted_ids and adds_first:
             yield "On failure", "the old HSM is kept until the new one is ready"
