@@ -306,6 +306,22 @@ async def test_a_refused_password_is_sent_once_and_is_to_be_typed_again(tmp_path
         await stage.misses("stopped")
 
 
+async def test_a_refused_password_that_was_typed_may_have_been_mistyped(tmp_path):
+    async with open_ui(tmp_path, (120, 40)) as (stage, _):
+        await check(stage, "wrong horse")
+        await stage.sees("mistyped")
+        assert "configured" not in stage.text
+        assert "Ask the user's owner" not in stage.text
+
+
+async def test_the_list_of_clusters_blames_no_connection_for_a_refused_password(tmp_path):
+    async with open_ui(tmp_path, (120, 40)) as (stage, _):
+        await check(stage, "wrong horse")
+        await stage.press("0")
+        await stage.sees("login refused")
+        assert "connection" not in stage.text
+
+
 async def test_the_details_of_a_refused_password_have_its_name_as_their_title(tmp_path):
     async with open_ui(tmp_path) as (stage, _):
         await check(stage, "wrong horse")

@@ -156,6 +156,8 @@ def _convert_finding(finding: SyncFinding, seen_at: datetime | None = None) -> P
         brief = f"{topic} differ"
     elif cause is Cause.COPYING:
         brief = "new key"
+    elif cause is Cause.LOGIN_REFUSED:
+        brief = "login refused"
     client = finding.name if cause is Cause.NOT_CONNECTED else ""
     return Problem(
         topic=topic,

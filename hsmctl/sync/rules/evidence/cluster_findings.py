@@ -105,7 +105,7 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             repair = password_step(stored_password)
             if isinstance(error, SourceBlocked) and not (stored_password.moved_to or repair.command):
                 repair = replace(repair, says="It is blocked for the team: " + error.hint)
-            elif stored_password.change is None:
+            elif stored_password.change is None and not stored_password.is_typed:
                 repair = replace(repair, title="Ask the user's owner for the current password")
             steps = (
                 repair,
@@ -113,7 +113,9 @@ def _login_findings(evidence: ClusterEvidence) -> Iterator[SyncFinding]:
             )
             headline = f"The password of {user} was refused; hsmctl will not retry it"
             effect = f"{finding.effect} {stored_password.history}"
-            if not stored_password.moved_to:
+            if stored_password.is_typed:
+                effect += " It may also have been mistyped."
+            elif not stored_password.moved_to:
                 effect += " If the configured one is current, it differs between HSMs; see hsmctl help troubleshooting."
             if error.unknown_message:
                 headline = f'The login of {user} failed with "{error.unknown_message}"'
