@@ -61,12 +61,15 @@ class Frame(VerticalScroll, can_focus=False, inherit_bindings=False):
 def busy_workers(app: App[Any]) -> list[Worker[Any]]:
     """Return the workers that are running, and do not only wait for the operator.
 
-    The workers of the group `plan` run for as long as a form or plan is open. They do not count while its window waits
-    for the user. They do count while the top window has the class `COVER`, which only blocks the screen until the next
-    window is ready.
+    The workers of the group `plan` run for as long as a form or plan is open, and so does that of a window which has
+    opened another. They do not count while the top window waits for the user. They do count while it has the class
+    `COVER`, which only blocks the screen until the next window is ready.
     """
-    is_asking = app.screen.is_modal and not app.screen.has_class(COVER)
-    return [worker for worker in app.workers if not (worker.is_finished or (is_asking and worker.group == "plan"))]
+    running = [worker for worker in app.workers if not worker.is_finished]
+    if not app.screen.is_modal or app.screen.has_class(COVER):
+        return running
+    lower_windows = [screen for screen in app.screen_stack[:-1] if screen.is_modal]
+    return [worker for worker in running if worker.group != "plan" and worker.node not in lower_windows]
 
 
 def button_row(*buttons: Button) -> HorizontalGroup:

@@ -7,7 +7,7 @@ from functools import cache
 
 import pytest
 from support.screens.stage import NEVER, staged
-from support.world import CLUSTER, HSMS
+from support.world import CLUSTER, HSMS, World
 from support.world_faults import USER, healthy
 from textual.events import Paste
 
@@ -221,6 +221,28 @@ async def test_an_expired_sign_in_waits_while_a_form_is_filled_in(tmp_path, monk
         await stage.press("escape")
         await stage.pilot.press("r")
         await sign_in(stage)
+
+
+async def test_an_expired_sign_in_waits_while_the_plan_of_a_fix_is_open(tmp_path, monkeypatch):
+    world = World()
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[:2])
+    connection = world.hsmctl(folder=tmp_path)
+    async with staged(connection, (100, 40), every=NEVER) as stage:
+        connection.ask = password_asker(stage.app)
+        stage.app.session.arming.arm()
+        await stage.press("2")
+        await stage.pilot.press("ctrl+d")
+        await stage.sees(" f  Add HSM")
+        await stage.pilot.press("ctrl+f")
+        await stage.sees("Add 1 HSM to")
+        expire_sign_in(stage, PromptKind.MFA_CODE, monkeypatch)
+        world.clock.sleep(NEVER)
+        refresh = stage.app.look()
+        await stage.until(lambda: refresh.is_finished or isinstance(stage.app.screen, PasswordWindow), "the refresh")
+        top_window = stage.app.screen
+        await stage.pilot.press("escape")
+        assert not isinstance(top_window, PasswordWindow)
 
 
 async def test_a_refresh_signs_in_for_a_running_plan(tmp_path, monkeypatch):
