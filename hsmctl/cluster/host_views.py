@@ -96,7 +96,7 @@ class HostViews(Service):
             return None if untried_ids and not self._are_leaving(cluster, untried_ids) else HostView(host, 0)
 
     def _are_leaving(self, cluster: Cluster, hsm_ids: set[str]) -> bool:
-        """Return whether a running change deletes these HSMs and keeps others; it first takes them off the hosts."""
+        """Return whether a running change deletes these HSMs and keeps others, so that a host need not know them."""
         planned = self.use(PlannedChanges).find(cluster, self.clock.now())
         return planned is not None and not planned.is_parking and hsm_ids <= planned.leaving_ids
 

@@ -1,6 +1,6 @@
 """Decides what a running operation explains: the number of a cluster's HSMs, their zones and the hosts' addresses.
 
-Checks show that as pending. Guards never ask here, because a plan must not excuse itself.
+Checks show that as pending. A guard asks here only to be stricter, because a plan must not excuse itself.
 """
 
 from __future__ import annotations
