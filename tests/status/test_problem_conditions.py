@@ -143,7 +143,7 @@ def test_a_good_probe_is_no_problem_and_no_probe_reaches_nothing():
         (KEY, ("keys", "missing", "keys differ")),
         (replace(KEY, kind=EvidenceKind.QUORUM, cause=""), ("users", "differs", "users differ")),
         (CONNECTION, ("keys", "not-connected", "connection")),
-        (replace(CONNECTION, listed_by="ops"), ("keys", "login-refused", "connection")),
+        (replace(CONNECTION, listed_by="ops"), ("keys", "login-refused", "login refused")),
         (replace(CONNECTION, source=EvidenceLevel.CONTROL), ("keys", "not-seen", "connection")),
     ],
 )
