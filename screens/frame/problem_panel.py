@@ -60,7 +60,8 @@ class ProblemPanel(Panel):
 
     def show(self, problems: Sequence[Problem]) -> None:
         """Show these problems."""
-        if not problems and self.table.has_focus:
+        # Not `has_focus`, which is still true just after the command line has taken the focus.
+        if not problems and self.is_attached and self.screen.focused is self.table:
             self.screen.set_focus(None)  # Textual would give the focus to another list, and so select its row
         self.display = bool(problems)
         counted = needing_attention(problems)

@@ -299,3 +299,15 @@ async def test_clients_without_a_source_are_not_taken_for_no_clients():
     world.source = ""
     async with started(world, (80, 24), context=world.context) as stage:
         await stage.sees("1 client not checked.")
+
+
+async def test_new_data_takes_no_keys_from_a_command_line_that_has_just_opened():
+    world = healthy()
+    async with started(world, (80, 24), context=world.context) as stage:
+        screen = stage.app.current_screen
+        screen.set_focus(screen.table)  # as the end of an earlier command does
+        await stage.pilot.pause()
+        await screen.prompt.open()
+        line = screen.focused
+        screen.show()
+        assert screen.focused is line
