@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 import pytest
-from support.model.walk import ACTIONS, REPAIR_SITUATIONS, SITUATIONS, drawn_with_repairs, judge_walks
+from support.model.walk import (
+    ACTIONS,
+    REPAIR_SITUATIONS,
+    SITUATIONS,
+    Step,
+    drawn,
+    drawn_with_repairs,
+    judge_walks,
+    violation,
+)
 
 pytestmark = pytest.mark.extended
 
@@ -18,6 +27,16 @@ def test_no_walk_breaks_a_promise():
 
 def test_all_monitors_of_a_team_agree_after_every_step():
     assert judge_walks([7])["two machines showed a problem"]
+
+
+def test_all_monitors_agree_while_a_colleague_removes_the_last_hsm():
+    setting, _ = drawn(13)
+    steps = [
+        Step(action="remove_hsm", details=183, machine=0, cluster=0),
+        Step(action="remove_hsm", details=207, machine=0, cluster=0),
+        Step(action="remove_hsm_that_was_cut_off", details=508, machine=1, cluster=0),
+    ]
+    assert violation(setting, steps) == ""
 
 
 def test_no_repair_breaks_a_promise():

@@ -69,7 +69,9 @@ class KnownFacts:
         self.newer: dict[str, NewerFacts] = {}
         """By cluster id: what views and checks have read since the last status began."""
         self.planned: Mapping[str, PlannedChange | None] = {}
-        """By cluster id: what ran while the clusters were listed. An earlier or later status cannot explain them."""
+        """By cluster id: what ran while the clusters were listed. An earlier status cannot explain them."""
+        self.planned_at: datetime | None = None
+        """When that listing began."""
         self.repairs = WatchedRepairs()
         self.links = WatchedLinks()
         self.hsms = WatchedHsms()
@@ -181,6 +183,15 @@ class KnownFacts:
                 problems.append(with_running_plan(self.repairs.with_remaining_steps(problem, changes), changes))
         return adjust_for_repairs(problems, now, is_checking=cluster.cluster_id in fleet.step_checks)
 
+    def planned_change(self, cluster_id: str, status_facts: Facts | None) -> PlannedChange | None:
+        """Return the change that ran during the listing, or else one that a later status has found."""
+        planned = self.planned.get(cluster_id)
+        if planned or status_facts is None:
+            return planned
+        if cluster_id in self.planned and self.planned_at and status_facts.at <= self.planned_at:
+            return None
+        return status_facts.planned
+
     def _cluster_status(
         self, cluster: Cluster, fleet: FleetState, context: Context, now: datetime, running_ids: frozenset[str]
     ) -> tuple[_Sources, ClusterStatus]:
@@ -190,7 +201,7 @@ class KnownFacts:
         newer = self.newer.get(cluster.cluster_id)
         hold = _hold_outcome(cluster, fleet)
         hosts = self._hosts.get(cluster.cluster_id)
-        planned = self.planned.get(cluster.cluster_id, status_facts.planned if status_facts else None)
+        planned = self.planned_change(cluster.cluster_id, status_facts)
         sources = _Sources(
             (cluster, hold, running_ids),
             (status_facts, newer, hosts, planned, check.coverage, check.judgement, check.error, check.at),

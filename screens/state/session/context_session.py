@@ -421,6 +421,7 @@ class ContextSession:
             account, region, clusters, self._last_answer_seconds = await call(self._read_account_and_clusters)
             if clusters != self.fleet.clusters or self.running or any(self._facts.planned.values()):
                 self._facts.planned = await call(partial(read_planned_changes, self.connection, clusters, asked_at))
+                self._facts.planned_at = asked_at
             slow_twice = min(previous_seconds, self._last_answer_seconds) >= SLOW_SECONDS
             slow_seconds = self._last_answer_seconds if slow_twice else 0.0
             # The last error was not just a missing answer, so the credentials may have been renewed.
