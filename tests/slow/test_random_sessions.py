@@ -21,11 +21,12 @@ def pytest_generate_tests(metafunc):
     metafunc.parametrize("part", range(math.ceil(PARTS * metafunc.config.getoption("--scale"))))
 
 
-async def test_the_ui_neither_crashes_nor_hangs_nor_changes_a_target(tmp_path, monkeypatch, capfd, seed, part):
+async def test_the_ui_neither_crashes_nor_hangs_nor_changes_a_target(tmp_path, monkeypatch, pytestconfig, seed, part):
     confine(monkeypatch, tmp_path)
     monkeypatch.setattr("textual.screen.UPDATE_PERIOD", FRAME_SECONDS)
     compared = watch_targets(monkeypatch)
-    with capfd.disabled():  # a frozen session ends the process, and its stacks would go with the captured output
+    # A frozen session ends the process, and its stacks would go with the captured output.
+    with pytestconfig.pluginmanager.getplugin("capturemanager").global_and_fixture_disabled():
         user = await use_at_random(tmp_path, 1 + seed * PARTS + part, EVENTS)
     print(f"{user.sent} events; targets: {dict(compared)}; on top: {dict(user.seen.most_common())}")  # noqa: T201
     assert len(user.seen) > 1
