@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+from hsmctl.base.command import Advice
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import reachable_commands, why_unavailable
 from hsmctl.screens.state.commands.command import Offer, UiCommand, keycaps, uses_aws
@@ -71,8 +72,10 @@ class CommandMenu:
         from hsmctl.screens.state.commands.action_groups import grouped_actions
 
         screen = self._screen
-        groups = grouped_actions(self.offers(), screen.opened_by, screen.target_name, screen.why_unfit)
-        self._open_groups(f"Actions · {screen.target_name or screen.opened_by.title}", groups, self._forms_elsewhere)
+        # What a finding's row offers for copying is its fix, which is no name.
+        row_name = None if isinstance(screen.target_name, Advice) else screen.target_name
+        groups = grouped_actions(self.offers(), screen.opened_by, row_name, screen.why_unfit)
+        self._open_groups(f"Actions · {row_name or screen.opened_by.title}", groups, self._forms_elsewhere)
 
     def _forms_elsewhere(self) -> list[Offer]:
         """Return the forms of other screens that `:` opens here too. This imports all screens."""

@@ -17,3 +17,12 @@ async def test_all_parts_are_shown_with_the_next_step():
         assert stage.app.current_screen.rows.rows.items[0].finding.level == "bad"
         await stage.press("slash", *"proof", "enter")
         await stage.sees(f"hsmctl backup drill {CLUSTER}")
+
+
+async def test_the_menu_is_not_named_after_a_fix():
+    async with opened(World(), size=(140, 50)) as stage:
+        await stage.press("R")
+        await stage.press("slash", *"proof", "enter")
+        await stage.sees(f"hsmctl backup drill {CLUSTER}")
+        await stage.press("full_stop")
+        await stage.sees("Actions · Recovery")
