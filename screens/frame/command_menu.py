@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from hsmctl.base.command import Advice
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import reachable_commands, why_unavailable
 from hsmctl.screens.state.commands.command import Offer, UiCommand, keycaps, uses_aws
@@ -72,8 +71,7 @@ class CommandMenu:
         from hsmctl.screens.state.commands.action_groups import grouped_actions
 
         screen = self._screen
-        # What a finding's row offers for copying is its fix, which is no name.
-        row_name = None if isinstance(screen.target_name, Advice) else screen.target_name
+        row_name = screen.row_name
         groups = grouped_actions(self.offers(), screen.opened_by, row_name, screen.why_unfit)
         self._open_groups(f"Actions · {row_name or screen.opened_by.title}", groups, self._forms_elsewhere)
 

@@ -172,6 +172,11 @@ class DataScreen(Screen[None]):
         return self.selected_id
 
     @property
+    def row_name(self) -> str | None:
+        """What the menu of actions calls the selection; None if it has no name."""
+        return self.target_name
+
+    @property
     def token(self) -> ShownToken | None:
         """Return the screen's token, or the selected one."""
         return None

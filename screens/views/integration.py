@@ -123,6 +123,11 @@ class IntegrationScreen(BaseScreen):
         return None
 
     @property
+    def row_name(self) -> str | None:
+        """Return the selected integration's name or host."""
+        return self.detail_title if self.integrations.current else None
+
+    @property
     def detail_title(self) -> str:
         """Return the title of the detail pane: the selected integration's name or host."""
         checked = self.integrations.current

@@ -103,6 +103,11 @@ class PostureScreen(ClusterBaseScreen):
         return None
 
     @property
+    def row_name(self) -> str | None:
+        """Return the id of the selected rule."""
+        return self.detail_title if self.rules.current else None
+
+    @property
     def detail_title(self) -> str:
         """Return the id of the selected rule."""
         return self.rules.current.rule.rule_id if self.rules.current else "Details"

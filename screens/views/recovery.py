@@ -148,6 +148,11 @@ class RecoveryScreen(ClusterBaseScreen):
         return None
 
     @property
+    def row_name(self) -> str | None:
+        """Return None: a finding has no name."""
+        return None
+
+    @property
     def detail_title(self) -> str:
         """Return the group of the selected finding."""
         if self.rows.current:

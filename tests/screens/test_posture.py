@@ -32,3 +32,13 @@ async def test_what_could_not_be_read_is_unknown() -> None:
         await stage.press("A")
         await stage.press("slash", *"IA-01", "enter")
         await stage.sees_line("IA-01", "unknown")
+
+
+async def test_the_menu_is_named_after_a_rule_whose_fix_is_a_sentence() -> None:
+    world = World()
+    world.account.policies["user/dev"] = (PolicyStatement(allows=True, actions=("*",)),)
+    async with opened(world, size=(140, 50)) as stage:
+        await stage.press("A")
+        await stage.sees("IA-02")
+        await stage.press("slash", *"IA-02", "enter", "full_stop")
+        await stage.sees("Actions · IA-02")

@@ -26,3 +26,11 @@ async def test_the_menu_is_not_named_after_a_fix():
         await stage.sees(f"hsmctl backup drill {CLUSTER}")
         await stage.press("full_stop")
         await stage.sees("Actions · Recovery")
+
+
+async def test_the_menu_is_not_named_after_a_finding_without_a_fix():
+    async with opened(World(), size=(140, 50)) as stage:
+        await stage.press("R")
+        await stage.sees("5 of 16,666")
+        await stage.press("slash", *"16,666", "enter", "full_stop")
+        await stage.sees("Actions · Recovery")
