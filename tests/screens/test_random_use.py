@@ -8,6 +8,7 @@ import pytest
 from support.screens.contexts import configured
 from support.screens.random_use import confine, use_at_random
 from support.screens.stage import opened
+from support.screens.standstill import waits_of
 from support.world import World, aws_context
 from textual.app import ScreenStackError
 from textual.events import Click, Key, MouseDown, MouseUp, Paste
@@ -26,6 +27,20 @@ async def test_a_short_random_session(tmp_path, monkeypatch, seed):
     confine(monkeypatch, tmp_path)
     user = await use_at_random(tmp_path, seed, 300)
     assert len(user.seen) > 3
+
+
+async def test_a_standstill_names_the_innermost_wait():
+    async def inner_wait():
+        await asyncio.Event().wait()
+
+    async def outer_wait():
+        await inner_wait()
+
+    task = asyncio.create_task(outer_wait())
+    await asyncio.sleep(0)
+    waits = waits_of(task)
+    task.cancel()
+    assert "in inner_wait" in waits
 
 
 def _click(app, x, y):

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import faulthandler
 import os
 import random
 import socket
 import subprocess
-import sys
 import traceback
 from dataclasses import replace
 from pathlib import Path
@@ -19,6 +17,7 @@ from support.screens.contexts import configured
 from support.screens.late_answers import LateAnswers
 from support.screens.random_user import RandomUser
 from support.screens.stage import staged
+from support.screens.standstill import Standstill, standstill_watched
 from support.screens.target_watch import WORKLOAD
 from support.world import CLUSTER, World, aes, aws_context, lab_context
 from support.world_faults import FAULTS, healthy
@@ -35,8 +34,6 @@ _SESSION = 500
 _BURSTS_BETWEEN_FAULTS = 60
 _PATIENCE = 0.5
 """Seconds that the user sometimes waits for a form or plan, which would otherwise mostly be cancelled unseen."""
-_FROZEN_SECONDS = 600.0
-"""A frozen event loop lets no timeout run. A session that takes this long ends the process with its stack."""
 
 
 def confine(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
@@ -76,20 +73,18 @@ async def use_at_random(folder: Path, seed: int, count: int) -> RandomUser:
     while user.sent < count:
         session_folder = folder / f"from-{user.sent}"
         session_folder.mkdir()
-        faulthandler.dump_traceback_later(_FROZEN_SECONDS, exit=True, file=sys.__stderr__)
         try:
-            await _session(user, chance, session_folder, min(count, user.sent + _SESSION))
+            with standstill_watched() as standstill:
+                await _session(user, chance, session_folder, min(count, user.sent + _SESSION), standstill)
         except BaseException as error:
             error.add_note("\n".join((f"seed {seed}, event {user.sent}; the last events:", *user.last_events)))
             if isinstance(error, WorkerFailed):
                 error.add_note("".join(traceback.format_exception(error.error)))
             raise
-        finally:
-            faulthandler.cancel_dump_traceback_later()
     return user
 
 
-async def _session(user: RandomUser, chance: random.Random, folder: Path, until: int) -> None:
+async def _session(user: RandomUser, chance: random.Random, folder: Path, until: int, standstill: Standstill) -> None:
     answers = LateAnswers(chance.randrange(2**32))
     failing = healthy()
     lab = World(keys=(*World().keys, aes("鍵🔑-wide"), aes("[/bold]"), aes("\x1b[2J")))
@@ -108,6 +103,7 @@ async def _session(user: RandomUser, chance: random.Random, folder: Path, until:
                 if stage.noun == "key" and stage.app.current_screen.is_mounted:
                     stage.app.current_screen.reload()
             await user.act(stage.app)
+            standstill.note_progress()
             if isinstance(stage.app.screen, WaitWindow) and chance.randrange(2):
                 await asyncio.sleep(_PATIENCE)
             if chance.randrange(_BURSTS_BETWEEN_FAULTS) == 0:
