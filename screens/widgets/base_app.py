@@ -18,7 +18,7 @@ from textual.events import Event, Key, MouseEvent, Paste
 from textual.filter import LineFilter
 from textual.notifications import Notify
 from textual.screen import Screen
-from textual.worker import WorkerFailed
+from textual.worker import WorkerFailed, active_worker
 
 from hsmctl.screens.signals import terminal_is_gone
 from hsmctl.screens.widgets.glyph import AsciiFilter
@@ -163,10 +163,17 @@ class BaseApp(App[Result]):
         return await self._check_bindings(key.key, priority=True) or await self._check_bindings(key.key)
 
     def _handle_exception(self, error: Exception) -> None:
-        """End the app because of an exception. A missing widget or screen is ignored while it is closing."""
+        """End the app because of an exception. A missing widget or screen is ignored while it is closing.
+
+        That holds for a widget's workers too, which Textual cancels only after it has removed the widget's children.
+        """
         widget = active_message_pump.get(self)
+        cause: BaseException = error
+        if isinstance(error, WorkerFailed) and (worker := active_worker.get(None)):
+            widget = worker.node
+            cause = error.error
         is_closing = self._exit or not self.is_running or (isinstance(widget, DOMNode) and widget._pruning)
-        if not (is_closing and isinstance(error, NoMatches | NoScreen | ScreenStackError)):
+        if not (is_closing and isinstance(cause, NoMatches | NoScreen | ScreenStackError)):
             super()._handle_exception(error)
 
     def _fatal_error(self) -> None:

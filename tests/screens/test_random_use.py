@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from support.screens.contexts import configured
@@ -11,8 +12,10 @@ from support.screens.stage import opened
 from support.screens.standstill import waits_of
 from support.world import World, aws_context
 from textual.app import ScreenStackError
+from textual.css.query import NoMatches
 from textual.events import Click, Key, MouseDown, MouseUp, Paste
 from textual.widgets import Static
+from textual.worker import WorkerFailed
 
 from hsmctl.screens.views.initialization.context_form import ContextCompleted
 from hsmctl.screens.widgets.key_queue import _wait_until_handled
@@ -140,6 +143,46 @@ async def test_a_window_that_is_removed_before_it_is_mounted_is_no_bug():
         await stage.press("2")
         await stage.shows("cluster")
         assert stage.app.bug is None
+
+
+class _Searching(Window):
+    """Like the palette after a letter and a quick escape: its worker goes on when its widgets are gone."""
+
+    def __init__(self, error):
+        super().__init__()
+        self._error = error
+
+    async def search(self):
+        async def fail():
+            raise self._error
+
+        with suppress(WorkerFailed):
+            await self.run_worker(fail).wait()
+
+    async def on_unmount(self):
+        await self.search()
+
+
+async def test_a_worker_that_misses_a_widget_of_its_closing_window_is_no_bug():
+    async with opened() as stage:
+        await stage.app.push_screen(_Searching(NoMatches()))
+        await stage.app.pop_screen()
+        assert stage.app.bug is None
+
+
+async def test_another_error_in_a_worker_of_a_closing_window_is_a_bug():
+    with pytest.raises(WorkerFailed, match="KeyError"):  # noqa: PT012 - raised when the app ends
+        async with opened() as stage:
+            await stage.app.push_screen(_Searching(KeyError()))
+            await stage.app.pop_screen()
+
+
+async def test_a_worker_that_misses_a_widget_of_its_open_window_is_a_bug():
+    with pytest.raises(WorkerFailed, match="NoMatches"):  # noqa: PT012 - raised when the app ends
+        async with opened() as stage:
+            window = _Searching(NoMatches())
+            await stage.app.push_screen(window)
+            await window.search()
 
 
 async def test_a_change_opens_no_window_after_its_screen_was_left():
