@@ -94,7 +94,7 @@ class TestKeyFaults:
         # Two HSMs are only candidates if their gaps began in different minutes, as after the previous test.
         named = found["hsms"] or (found["candidates"] if fault == "key-sole" else [])
         lacking = sorted(hsm for hsm, cell in oracle.items() if cell == "missing")
-        assert named == (lacking or [hsms[1]])  # the reading above has shown which HSM differs
+        assert sorted(named) == (lacking or [hsms[1]])  # the reading above has shown which HSM differs
         steps = {each["action"]: each for each in found["next_steps"]}
         if "repair" in steps:
             run(steps["repair"])
