@@ -71,9 +71,13 @@ class CommandMenu:
         from hsmctl.screens.state.commands.action_groups import grouped_actions
 
         screen = self._screen
-        row_name = screen.row_name
-        groups = grouped_actions(self.offers(), screen.opened_by, row_name, screen.why_unfit)
-        self._open_groups(f"Actions · {row_name or screen.opened_by.title}", groups, self._forms_elsewhere)
+        groups = grouped_actions(self.offers(), screen.opened_by, screen.row_name, screen.why_unfit)
+        self._open_groups(f"Actions · {self._subject}", groups, self._forms_elsewhere)
+
+    @property
+    def _subject(self) -> str:
+        """The name of the selected row, or else of the screen."""
+        return self._screen.row_name or self._screen.opened_by.title
 
     def _forms_elsewhere(self) -> list[Offer]:
         """Return the forms of other screens that `:` opens here too. This imports all screens."""
@@ -100,13 +104,13 @@ class CommandMenu:
         from hsmctl.screens.widgets.actions_window import ActionsWindow
 
         self._screen.table.keep_selection()
-        run = partial(self._run_chosen, self._screen.target_name)
+        run = partial(self._run_chosen, self._screen.target_name, self._subject)
         self._screen.app.push_screen(ActionsWindow(title, groups, run, elsewhere))
 
-    def _run_chosen(self, target_name: str | None, command: UiCommand) -> None:
+    def _run_chosen(self, target_name: str | None, subject: str, command: UiCommand) -> None:
         """Run the command chosen in a menu, unless it is a form or change and the selected row has changed."""
         if (command.form or command.changes) and target_name not in (None, self._screen.target_name):
-            self._screen.warn(f"the list has changed since the menu opened for {target_name}; select again")
+            self._screen.warn(f"the list has changed since the menu opened for {subject}; select again")
         else:
             self._screen.post_message(KeyLine.Chosen(command))
 

@@ -227,9 +227,14 @@ class KmsScreen(BaseScreen):
         return self.lines.current.identity if self.lines.current else None
 
     @property
+    def row_name(self) -> str | None:
+        """Return the name of the selected key store or key."""
+        return self.lines.current.name if self.lines.current else None
+
+    @property
     def detail_title(self) -> str:
         """Return the name of the selected key store or key."""
-        return self.lines.current.name if self.lines.current else "Details"
+        return self.row_name or "Details"
 
     @property
     def selected_fix(self) -> Fix:

@@ -74,6 +74,16 @@ async def test_each_step_is_a_form_and_its_evidence_stays_when_one_leaves(tmp_pa
         assert world.plane.held[CLUSTER].state is ClusterState.UNINITIALIZED
 
 
+async def test_the_menu_is_named_after_the_cluster_and_not_a_fingerprint(tmp_path: Path) -> None:
+    async with staged(_unclaimed().hsmctl(folder=tmp_path), (120, 40)) as stage:
+        await stage.press("I")
+        await stage.sees(":csr")
+        await stage.enter("arm")
+        await _step(stage, "cluster init csr")
+        await stage.press("full_stop")
+        await stage.sees(f"Actions · {CLUSTER}")
+
+
 async def test_claimed_and_not_activated_is_critical() -> None:
     world = _unclaimed(ClusterState.INITIALIZED)
     world.recovery.admitted[CLUSTER] = ["10.0.0.0/8"]

@@ -44,3 +44,13 @@ async def test_f_opens_the_plan_that_connects_a_key_store(tmp_path):
         await stage.sees("f  Connect")
         await stage.pilot.press("f")
         await stage.sees("What happens", "Connect key store orders")
+
+
+async def test_the_menu_calls_a_key_by_its_alias(tmp_path):
+    world = KmsWorld(tmp_path).connected()
+    world.run("kms key create --alias invoices")
+    async with staged(world.hsmctl()) as stage:
+        await stage.press("M")
+        await stage.sees("alias/invoices")
+        await stage.press("down", "full_stop")
+        await stage.sees("Actions · alias/invoices")

@@ -70,6 +70,16 @@ async def test_the_newest_is_first_and_logins_are_shown_on_demand() -> None:
         await stage.sees("192.0.2.7")
 
 
+async def test_the_menu_is_not_named_after_the_id_of_an_event() -> None:
+    world = World()
+    world.trail.events = [replace(event("DeleteHsm", CLUSTER, HSMS[2], minutes=5), event_id="7a5a5196")]
+    async with opened(world, size=(120, 40)) as stage:
+        await stage.press("t")
+        await stage.sees("Deleted HSM")
+        await stage.press("slash", *"deleted", "enter", "full_stop")
+        await stage.sees("Actions · Events")
+
+
 async def test_many_of_one_kind_are_one_line_that_unfolds_and_is_searched_whole() -> None:
     world = _world()
     world.audit.logs[HSMS[0]] += [logged(number, "CN_GENERATE_KEY", user="crypto_user") for number in range(1, 40)]

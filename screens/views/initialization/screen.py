@@ -144,6 +144,11 @@ class InitializationScreen(BaseScreen):
         return stored.signed_sha256 or stored.csr_sha256 or stored.cluster_id or None
 
     @property
+    def row_name(self) -> str | None:
+        """Return the id of the cluster, once there is one."""
+        return self._progress.initialization.cluster_id or None
+
+    @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
         if self._is_change_running:

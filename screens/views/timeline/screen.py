@@ -268,6 +268,11 @@ class TimelineScreen(ClusterBaseScreen):
         return self.events.current.last.reference if self.events.current else None
 
     @property
+    def row_name(self) -> str | None:
+        """Return None: an event has no name."""
+        return None
+
+    @property
     def reloads_by_itself(self) -> bool:
         """Whether to reload periodically: only if the period ends now."""
         return not self._until
