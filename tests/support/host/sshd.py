@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import getpass
 import os
-import socket
 import subprocess
 import time
 from collections.abc import Iterator
@@ -114,21 +113,21 @@ def running(server: Sshd) -> Iterator[Sshd]:
     try:
         _wait_until_listening(server, process)
         yield server
+    except Exception as error:
+        error.add_note(f"sshd has the exit code {process.poll()}, and has logged:\n{server.log}")
+        raise
     finally:
         process.terminate()
         process.wait()
 
 
 def _wait_until_listening(server: Sshd, process: subprocess.Popen[bytes]) -> None:
+    """Wait for the server's own word: a connection to its port would not show who has taken it."""
     deadline = time.monotonic() + 30
-    while time.monotonic() < deadline and process.poll() is None:
-        try:
-            socket.create_connection(("127.0.0.1", server.port)).close()
-        except ConnectionRefusedError:
-            time.sleep(0.01)
-        else:
-            return
-    raise AssertionError(server.log)
+    while "Server listening on" not in server.log:
+        assert process.poll() is None, "sshd has ended"
+        assert time.monotonic() < deadline, "sshd does not listen"
+        time.sleep(0.01)
 
 
 @contextmanager
