@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 from support.aws.sign_in_stand_ins import ACCOUNT, DEVICE, sign_in_server
 from support.screens.contexts import configured
-from support.screens.stage import staged
+from support.screens.stage import NEVER, staged
 from support.world import World
+from textual.app import active_app
 
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.base.errors import TimedOut, UsageError
@@ -51,10 +52,8 @@ async def test_a_cancelled_mfa_code_is_asked_for_again_with_r(tmp_path, monkeypa
     with sign_in_server() as server:
         context = Context(name="prod", profile="mfa", region=REGION, emulator=True, endpoint_url=server.url)
         settings = Settings(context=context, state_folder=tmp_path / "state", lab_home=tmp_path / "lab")
-        apps = []
-        connection = Connection(settings, lambda prompt: password_asker(apps[0])(prompt))
-        async with staged(connection, settled=False) as stage:
-            apps.append(stage.app)
+        connection = Connection(settings, lambda prompt: password_asker(active_app.get())(prompt))
+        async with staged(connection, settled=False, every=NEVER) as stage:
             await stage.sees("MFA code of")
             await stage.pilot.press("escape")
             await stage.sees("press r to enter it")
