@@ -18,7 +18,6 @@ from textual.message import Message
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.screens.frame.data_screen import DataScreen
 from hsmctl.screens.frame.unavailable_command import screen_of
-from hsmctl.screens.state.background.asking import allow_sign_in
 from hsmctl.screens.state.commands.command import UiCommand
 from hsmctl.screens.state.commands.command_list import FIX, FLEET, REFRESH, TABS, TOKEN_TABS
 from hsmctl.screens.state.session.session_group import context_name
@@ -92,8 +91,8 @@ class CommandRunner:
         if fitting is None:
             return
         command = fitting
-        if command.name == REFRESH.name and MFA_CODES.ask_again():
-            allow_sign_in(screen.hsmctl_app.look_anew())
+        if command.name == REFRESH.name and (MFA_CODES.ask_again() or screen.hsmctl_app.awaits_sign_in):
+            screen.hsmctl_app.sign_in_again()
         elif (
             command.name == REFRESH.name and screen.fleet.old_statuses
         ):  # reloading the tab alone would leave the status outdated

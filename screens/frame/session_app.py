@@ -22,10 +22,11 @@ from typing import TYPE_CHECKING, Any
 from textual.signal import Signal
 from textual.worker import Worker
 
+from hsmctl.aws.mfa_codes import SignInNotAsked
 from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
-from hsmctl.screens.state.background.asking import allow_asking
+from hsmctl.screens.state.background.asking import allow_asking, allow_sign_in
 from hsmctl.screens.state.background.background_commands import BackgroundCommands
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.fleet_state import FleetState
@@ -249,6 +250,18 @@ class SessionApp(BaseApp[None]):
             if check and not check.login_refused:  # the change may have made tokens differ, or repaired them
                 self.check_tokens(session)
         return self.look()
+
+    @property
+    def awaits_sign_in(self) -> bool:
+        """Whether an automatic refresh has found that the sign-in to AWS must be typed."""
+        return any(isinstance(session.fleet.error, SignInNotAsked) for session in self.sessions.members)
+
+    def sign_in_again(self) -> None:
+        """Read everything again, and let that ask for the sign-in, also if a running refresh does the reading."""
+        self.look_anew()
+        for worker in self.workers:
+            if worker.group == "look":
+                allow_sign_in(worker)
 
     def check(self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False) -> None:
         """Check a cluster in the background. `may_prompt` is only for a check that the operator has asked for."""

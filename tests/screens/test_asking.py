@@ -198,6 +198,20 @@ async def test_an_expired_sign_in_waits_for_a_key_press(kind, key, tmp_path, mon
         await sign_in(stage)
 
 
+@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
+async def test_r_signs_in_also_while_an_automatic_refresh_is_ending(kind, tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        may_end = asyncio.Event()
+        monkeypatch.setattr(stage.app.session, "read_holds", may_end.wait)
+        expire_sign_in(stage, kind, monkeypatch)
+        interval_passes(stage.app, world)
+        await stage.sees("must be typed")
+        await stage.pilot.press("r")
+        await stage.until(lambda: sum(not worker.is_finished for worker in stage.app.workers) == 1, "only the refresh")
+        may_end.set()
+        await sign_in(stage)
+
+
 async def test_r_signs_in_also_on_a_screen_that_reads_its_own_data(tmp_path, monkeypatch):
     async with open_ui(tmp_path) as (stage, world):
         await stage.enter("net")
