@@ -32,7 +32,7 @@ from hsmctl.host.rules.user import KMS_USER, HsmUser, Role, check_may_log_in, fi
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
-from hsmctl.sync.listing.running_changes import await_rotation
+from hsmctl.sync.listing.running_changes import login_after_rotation
 from hsmctl.sync.listing.second_listing import CopyWait, refresh_differing_keys
 from hsmctl.sync.rules.checking.required_keys import RequiredUsers
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC
@@ -239,9 +239,8 @@ class KeyListings(Service):
                 activities[user] = activity
                 try:
                     return list_as(logins_by_user[user])
-                except PinError:  # the password may have been rotated since it was read
-                    await_rotation(self.connection, logins.cluster_id, user, deadline)
-                    new_login = self.connection.logins.replacement_for(logins_by_user[user])
+                except PinError:
+                    new_login = login_after_rotation(self.connection, logins.cluster_id, logins_by_user[user], deadline)
                     if new_login is None:
                         raise
                     return list_as(new_login)

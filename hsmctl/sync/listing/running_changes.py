@@ -15,12 +15,21 @@ from hsmctl.change.rules.shared_inputs import StepUser
 from hsmctl.change.running import examine_open_operations
 from hsmctl.connection import Connection
 from hsmctl.host.rules.user import INCONSISTENT, HsmUser
+from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
 
 _PROMOTE_PASSWORD = "promote-password"  # noqa: S105 - the step, as the journal names it
 _CLOCK_DIFFERENCE = timedelta(seconds=10)
+
+
+def login_after_rotation(
+    connection: Connection, cluster_id: str, refused: Login, deadline: float | None
+) -> Login | None:
+    """Return the login with a password that has been stored since the refused one was read; None if there is none."""
+    await_rotation(connection, cluster_id, refused.user.lower(), deadline)
+    return connection.logins.replacement_for(refused)
 
 
 def await_rotation(connection: Connection, cluster_id: str, user: str, deadline: float | None) -> None:

@@ -10,7 +10,7 @@ for each HSM, which is there called a replica. Rows go by *identity* (class, id 
 cloudhsm-cli's key *reference*.
 
 A crypto user that cannot log in to the whole cluster is left out. After that, the first failure ends all readings, and
-logins are made one at a time. So at most one login is refused, and no user gets locked.
+logins are made one at a time. So no refused password is sent again, and no user gets locked.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Command
-from hsmctl.base.errors import Conflict, Denied, HsmctlError, Unreachable, UsageError
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, PinError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
@@ -37,6 +37,7 @@ from hsmctl.state.rules.observation import Memory
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
+from hsmctl.sync.listing.running_changes import login_after_rotation
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
 from hsmctl.sync.rules.checking.required_keys import user_failures
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
@@ -242,6 +243,8 @@ class _ListingRun:
         deadline: float,
     ) -> None:
         self._clock = checks.clock
+        self._connection = checks.connection
+        self._cluster_id = listing_logins.cluster_id
         self._cli = cli
         self.logins = listing_logins.logins
         self.left_out = listing_logins.left_out
@@ -273,35 +276,51 @@ class _ListingRun:
     def list_whole_cluster(self, host: str) -> ReportedListing:
         """Log in to the whole cluster as each crypto user, and list the keys.
 
-        In the first listing, a user whose login is refused is left out from then on. Raises HsmctlError if no crypto
-        user could log in, or the listing failed.
+        In the first listing, a user whose login is refused is left out from then on, unless its password has just been
+        rotated. Raises HsmctlError if no crypto user could log in, or the listing failed.
         """
         keys: dict[str, ReportedKey] = {}
-        for login in self.logins:
-            # Without an HSM's id and address, the session reaches the whole cluster.
-            with self._cli.open("", "", self._deadline) as session:
-                if len(session.serials) != len(self._addresses):
-                    why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
-                    raise Unreachable(host, why, Command("client check", host, cluster=SAME_CLUSTER))
-                try:
-                    session.log_in(login)
-                except Denied as error:
-                    if self._has_listed_cluster:
-                        raise
-                    self.left_out = self.left_out.with_error(login.user.lower(), error)
-                    continue
-                user_keys = _by_reference(session.keys())
+        serials: tuple[str, ...] = ()
+        accepted_logins = []
+        for first_login in self.logins:
+            login = first_login
+            outcome = self._list_cluster_as_user(host, login)
+            if isinstance(outcome, PinError):
+                new_login = login_after_rotation(self._connection, self._cluster_id, login, self._deadline)
+                if new_login:
+                    login = new_login
+                    outcome = self._list_cluster_as_user(host, login)
+            if isinstance(outcome, Denied):
+                self.left_out = self.left_out.with_error(login.user.lower(), outcome)
+                continue
+            accepted_logins.append(login)
+            serials = outcome.serials
             self._keys_and_listers |= {
-                reference: (key, login.user) for reference, key in user_keys.items() if reference not in keys
+                reference: (key, login.user) for reference, key in outcome.keys.items() if reference not in keys
             }
-            keys = user_keys | keys
-        self.logins = tuple(login for login in self.logins if login.user.lower() not in self.left_out.errors)
+            keys = {**outcome.keys, **keys}
+        self.logins = tuple(accepted_logins)
         if not self.logins:
             no_user = UsageError("the context has no crypto user", "keys cannot be listed", ADD_CRYPTO_USER)
             raise next(iter(self.left_out.errors.values()), no_user)
         self._has_listed_cluster = True
         self._differing = [reference for reference, key in keys.items() if key.differing]
-        return ReportedListing(session.serials, keys)
+        return ReportedListing(serials, keys)
+
+    def _list_cluster_as_user(self, host: str, login: Login) -> ReportedListing | Denied:
+        """Return a user's keys or, in the first listing, the refusal of its login."""
+        # Without an HSM's id and address, the session reaches the whole cluster.
+        with self._cli.open("", "", self._deadline) as session:
+            if len(session.serials) != len(self._addresses):
+                why = f"it is connected to {connected_hsms(len(session.serials), len(self._addresses))}"
+                raise Unreachable(host, why, Command("client check", host, cluster=SAME_CLUSTER))
+            try:
+                session.log_in(login)
+            except Denied as error:
+                if self._has_listed_cluster:
+                    raise
+                return error
+            return ReportedListing(session.serials, _by_reference(session.keys()))
 
     def list_hsms(self, hsms: Sequence[Hsm]) -> list[ReportedListing]:
         """List these HSMs in parallel, and return their listings in the same order. Raise the first failure."""

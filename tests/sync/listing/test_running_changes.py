@@ -1,11 +1,14 @@
 """A check beside an operation that has set a password but not stored it, or has created a user on only some HSMs."""
 
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 from support.healthy.checks import CRON_LINE
+from support.host.memory_clients import MemoryConsole
 from support.routine.world import RoutineWorld
-from support.world import CLUSTER
+from support.world import CLUSTER, HSMS
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.host.rules.user import HsmUser, Role
@@ -13,6 +16,8 @@ from hsmctl.password.passwords import Passwords
 from hsmctl.sync.listing.running_changes import await_rotation, settled_users
 
 pytestmark = pytest.mark.extended
+
+EACH_HSM_CHECK = "sync check orders --via each-hsm"
 
 
 @pytest.fixture
@@ -34,10 +39,10 @@ def during_rotation(world, look):
     return results[0]
 
 
-def check_while_it_is_stored(world):
+def check_while_it_is_stored(world, line=CRON_LINE):
     storage = world.hsmctl().use(Passwords).storage("secretsmanager:hsm/crypto_user", "crypto_user")
     world.plane.timeline.later(5, lambda: storage.replace(storage.pending().read()))
-    return world.type(CRON_LINE, "monitor")
+    return world.type(line, "monitor")
 
 
 def seconds_of_wait(world, cluster_id=CLUSTER, user="crypto_user", seconds_left=3600):
@@ -56,6 +61,42 @@ def test_so_does_one_that_may_no_longer_try_the_old_password(world):
         return check_while_it_is_stored(world)
 
     assert during_rotation(world, check_after_colleague).code == 0
+
+
+@pytest.fixture
+def isolating_hosts(monkeypatch):
+    """The client hosts can read the HSMs one by one."""
+
+    @contextmanager
+    def open_session(console, hsm_id, *_):
+        with ExitStack() as stack:
+            sessions = []
+            yield SimpleNamespace(
+                serials=(hsm_id,) if hsm_id else HSMS,
+                log_in=lambda login: sessions.append(stack.enter_context(console.login(login, Role.CRYPTO_USER))),
+                keys=lambda **_: sessions[0].keys()[0],
+            )
+
+    monkeypatch.setattr(
+        MemoryConsole, "isolated", lambda console, _: SimpleNamespace(open=partial(open_session, console))
+    )
+
+
+@pytest.mark.usefixtures("isolating_hosts")
+def test_each_hsm_is_read_with_the_new_password(world):
+    ran = during_rotation(world, lambda: check_while_it_is_stored(world, f"{EACH_HSM_CHECK} -o json"))
+    assert ran.code == 0
+    assert ran.document["data"]["differences"] == []
+
+
+@pytest.mark.usefixtures("isolating_hosts")
+def test_a_check_of_each_hsm_sends_a_password_that_stays_wrong_once(world):
+    def count_logins():
+        world.contents.attempts.clear()
+        world.type(EACH_HSM_CHECK, "monitor")
+        return world.contents.attempts.count("crypto_user")
+
+    assert during_rotation(world, count_logins) == 1
 
 
 def test_the_refusal_stands_if_the_password_is_not_stored_soon(world):
