@@ -119,8 +119,8 @@ class CertificateNotes(Service):
         *,
         is_whole: bool = True,
         deleted: Key | None = None,
-    ) -> None:
-        """Store the list of certificates in a cluster's certificate storage.
+    ) -> set[str]:
+        """Store the list of certificates in a cluster's certificate storage; return the SHA-256 of the dismissed ones.
 
         The listing is made as one crypto user. If it is complete, it replaces that user's stored certificates;
         otherwise it only adds to them. Those of other users are kept, except for a certificate that this user had and
@@ -132,7 +132,7 @@ class CertificateNotes(Service):
             deleted: A certificate that the caller has just deleted, which may be stored under another crypto user too.
         """
         if not replica.known_cluster_id:
-            return
+            return set()
         user = self.connection.logins.get(replica).user.lower()
 
         def change(earlier: CertificateReading | None) -> CertificateReading | None:
@@ -159,9 +159,11 @@ class CertificateNotes(Service):
             )
 
         try:
-            self._update_reading(replica.known_cluster_id, CertificateKind.STORED, "", change)
+            reading = self._update_reading(replica.known_cluster_id, CertificateKind.STORED, "", change)
         except (Conflict, DeviceError, Unreachable) as error:
             _logger.warning("status may not know the stored certificates: %s", error)
+            return set()
+        return {stored.sha256 for stored in reading.certificates if stored.is_dismissed} if reading else set()
 
     def note_integrations(self, cluster_id: str, host: str, pems: Iterable[tuple[str, str, str]]) -> None:
         """Note the certificates of all integrations on a host that use a cluster, each as PEM, name and product."""
@@ -199,18 +201,21 @@ class CertificateNotes(Service):
             _logger.info("a client certificate was not read: %s", error)
             return ""
 
-    def _update_reading(self, cluster_id: str, kind: CertificateKind, host: str, change: _ReadingUpdate) -> None:
-        """Apply `change` to the stored reading of this kind and host, and store the result if it is new."""
+    def _update_reading(
+        self, cluster_id: str, kind: CertificateKind, host: str, change: _ReadingUpdate
+    ) -> CertificateReading | None:
+        """Apply `change` to the stored reading of this kind and host, store the result if it is new, and return it."""
         history = self.connection.history
         try:
             memory = history.memory(cluster_id)
         except (Conflict, Unreachable) as error:
             _logger.info("certificates were not noted: %s", error)
-            return
+            return None
         earlier = certificate_readings(memory.observations).get((kind, host))
         reading = change(earlier)
         if reading and reading.adds_to(earlier):
             remember(history, cluster_id, memory, [_observation(reading)])
+        return reading
 
 
 def _observation(reading: CertificateReading) -> Observation:

@@ -174,6 +174,11 @@ def test_two_certificates_with_one_id_are_an_alarm_until_it_is_dismissed(doubled
     assert alarms(doubled) == {}
 
 
+def test_the_list_does_not_warn_of_a_dismissed_certificate(doubled):
+    doubled.do("sync dismiss releases --reason 'both are needed'")
+    assert "has the same id" not in doubled.do("key cert list").err
+
+
 def test_an_old_certificate_that_has_the_id_of_another_key_is_deleted(world):
     other_key = ec.generate_private_key(ec.SECP256R1())
     Path("old.pem").write_text(lasting(200))

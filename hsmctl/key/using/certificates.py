@@ -67,6 +67,7 @@ class StoredCertificate:
     has_private: bool
     """Whether the token holds the certificate's private key. The public key decides; if the token does not show that of
     a private key, an equal id does."""
+    is_dismissed: bool = False
 
 
 class KeyCertificates(Service):
@@ -304,8 +305,8 @@ class KeyCertificates(Service):
             private_fingerprints = cache(partial(_private_fingerprints, token))
             search = KeySearch.for_token(token)
             certificates = search.find_certificates()
-            self.use(CertificateNotes).note_stored(replica, token, certificates)
-            stored = tuple(_read_certificate(token, key, private_fingerprints) for key in certificates)
+            dismissed = self.use(CertificateNotes).note_stored(replica, token, certificates)
+            stored = tuple(_read_certificate(token, key, private_fingerprints, dismissed) for key in certificates)
             return replica.name, stored, search.note_on_certificates
 
         return self.connection.token_opener.read(replicas, seconds, read_certificates)
@@ -385,14 +386,17 @@ def shared_id_warnings(stored: Sequence[StoredCertificate], now: datetime) -> It
     for certificate in stored:
         identity = certificate.key.identity
         if seen := summarize_der_certificate(certificate.key.der, str(identity)):
-            certificates.append(replace(seen, key_id=identity.key_id.hex(), has_key=certificate.has_private))
+            seen = replace(seen, key_id=identity.key_id.hex(), has_key=certificate.has_private)
+            certificates.append(replace(seen, is_dismissed=certificate.is_dismissed))
     for old in certificates:
-        if successor := successor_with_same_id(old, certificates, now):
+        if not old.is_dismissed and (successor := successor_with_same_id(old, certificates, now)):
             fix = shared_id_fix(old, successor, SAME_CLUSTER)
             yield f"the old certificate {printable(old.name)} {shared_id_risk(successor)}; " + str(fix)
 
 
-def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]]) -> StoredCertificate:
+def _read_certificate(
+    token: Token, key: Key, private_fingerprints: Callable[[], set[bytes]], dismissed: set[str]
+) -> StoredCertificate:
     key_id = key.identity.key_id
     try:
         facts = certificate_facts(key.der)
@@ -403,7 +407,7 @@ def _read_certificate(token: Token, key: Key, private_fingerprints: Callable[[],
     # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
     has_private = any(known_public_key(token, private) in (b"", public) for private in same_id)
     has_private = has_private or token_fingerprint(public) in private_fingerprints()
-    return StoredCertificate(key=key, facts=facts, has_private=has_private)
+    return StoredCertificate(key=key, facts=facts, has_private=has_private, is_dismissed=facts.sha256 in dismissed)
 
 
 def _private_fingerprints(token: Token) -> set[bytes]:
