@@ -85,7 +85,7 @@ def _missing_key(text: str) -> Iterator[Explanation]:
         yield Explanation(
             found=printable(match[0]),
             source="application",
-            means="if this happens only now and then, one HSM probably lacks the key; "
+            means="for a key in the cluster: if this happens only now and then, one HSM probably lacks the key; "
             "if always, the key is deleted, or has another label or owner",
             next="do not create the key again; run " + Command("sync check", cluster=SAME_CLUSTER),
             page="hsmctl help incidents",
