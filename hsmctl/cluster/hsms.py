@@ -444,9 +444,11 @@ class Hsms(Service):
                 was_refused |= is_refused
                 was_throttled |= is_throttled
                 return (yield from self._order(creation, results, was_refused=was_refused, was_throttled=was_throttled))
-            if creation.old_address and zones.refuses_place(error, cluster):
+            if creation.old_address and zones.may_refuse_address(error, cluster):
                 yield f"AWS refused {creation.old_address} ({error.why}); requesting any free address"
-                return (yield from self._order(replace(creation, old_address=None), results))
+                # AWS may refuse because of that state. If it ended during a pause, a free address would be lost.
+                is_degraded = cluster.state is ClusterState.DEGRADED
+                return (yield from self._order(replace(creation, old_address=None), results, was_refused=is_degraded))
             if not creation.address:
                 zones.check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):

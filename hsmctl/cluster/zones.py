@@ -44,9 +44,9 @@ class HsmZones(Service):
             cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
-    def refuses_place(self, error: HsmctlError, before: Cluster) -> bool:
-        """Return whether only an order's zone or address explains its refusal; `before` was read before the order."""
-        return is_refused_as_sent(error) and self._accepts_hsm(before, may_be_degraded=False)
+    def may_refuse_address(self, error: HsmctlError, before: Cluster) -> bool:
+        """Return whether an order's address can explain its refusal; `before` was read before the order."""
+        return is_refused_as_sent(error) and self._accepts_hsm(before, may_be_degraded=True)
 
     def check_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation, *, is_repeated: bool) -> None:
         """Give up a zone in which AWS has refused a repeated order, or has had a second internal failure.
@@ -63,7 +63,7 @@ class HsmZones(Service):
         if is_unanswered:
             is_zone_at_fault = is_repeated and self._accepts_hsm(before, may_be_degraded=True)
         else:
-            is_zone_at_fault = self.refuses_place(error, before)
+            is_zone_at_fault = is_refused_as_sent(error) and self._accepts_hsm(before, may_be_degraded=False)
         if not is_zone_at_fault or len(before.subnets) < 2:
             return
         lacks_cloudhsm = not is_unanswered and (not existing_hsms(before, zone) or zone in error.why)

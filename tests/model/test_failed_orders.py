@@ -106,6 +106,31 @@ def test_a_second_refusal_gives_up_the_address_but_not_the_zone(code):
         assert zones(scene) == list(ZONES)
 
 
+def come_back_degraded(scene):
+    """Two HSMs return from parking, and one makes the cluster DEGRADED. Return the addresses from before."""
+    old_addresses = park(scene)
+    assert scene.run("cluster scale orders --to 2").code == ExitCode.OK
+    scene.cloud.readings = {Reading.DEGRADED_CLUSTER}
+    scene.cloud.set_state(scene.cluster.cluster_id, next(iter(scene.cluster.hsms)), HsmState.DEGRADED)
+    return old_addresses
+
+
+def test_a_taken_address_is_given_up_in_a_degraded_cluster_too():
+    with playing("plain") as scene:
+        scene.cloud.taken_addresses = set(come_back_degraded(scene))
+        ran = scene.run(f"{UNPARK} --allow-degraded test")
+        assert len(addresses(scene)) == 3, ran.err
+
+
+def test_a_degraded_cluster_that_refuses_orders_for_a_while_keeps_its_address():
+    with playing("plain") as scene:
+        old_addresses = come_back_degraded(scene)
+        scene.cloud.order_errors = [INVALID_REQUEST] * 3
+        scene.run(f"{UNPARK} --allow-degraded test")
+        scene.run(f"{UNPARK} --allow-degraded test")
+        assert addresses(scene) == old_addresses
+
+
 def test_throttling_is_no_first_refusal():
     with playing("plain") as scene:
         old_addresses = park(scene)
