@@ -445,10 +445,11 @@ class Hsms(Service):
                 was_throttled |= is_throttled
                 return (yield from self._order(creation, results, was_refused=was_refused, was_throttled=was_throttled))
             if creation.old_address and zones.may_refuse_address(error, cluster):
-                yield f"AWS refused {creation.old_address} ({error.why}); requesting any free address"
-                # AWS may refuse because of that state. If it ended during a pause, a free address would be lost.
-                is_degraded = cluster.state is ClusterState.DEGRADED
-                return (yield from self._order(replace(creation, old_address=None), results, was_refused=is_degraded))
+                yield f"AWS refused the order for {creation.old_address} ({error.why}); requesting any free address"
+                anywhere = replace(creation, old_address=None)
+                # DEGRADED may be the true cause. If that ended before a repetition, a free address would be lost.
+                is_last = cluster.state is ClusterState.DEGRADED
+                return (yield from self._order(anywhere, results, was_refused=is_last, was_throttled=is_last))
             if not creation.address:
                 zones.check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):

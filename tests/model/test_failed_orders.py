@@ -122,10 +122,11 @@ def test_a_taken_address_is_given_up_in_a_degraded_cluster_too():
         assert len(addresses(scene)) == 3, ran.err
 
 
-def test_a_degraded_cluster_that_refuses_orders_for_a_while_keeps_its_address():
+@pytest.mark.parametrize("last_error", [INVALID_REQUEST, "ThrottlingException"])
+def test_a_degraded_cluster_that_refuses_orders_for_a_while_keeps_its_address(last_error):
     with playing("plain") as scene:
         old_addresses = come_back_degraded(scene)
-        scene.cloud.order_errors = [INVALID_REQUEST] * 3
+        scene.cloud.order_errors = [INVALID_REQUEST, INVALID_REQUEST, last_error]
         scene.run(f"{UNPARK} --allow-degraded test")
         scene.run(f"{UNPARK} --allow-degraded test")
         assert addresses(scene) == old_addresses
