@@ -198,17 +198,45 @@ async def test_an_expired_sign_in_waits_for_a_key_press(kind, key, tmp_path, mon
         await sign_in(stage)
 
 
+async def press_r_during_a_refresh(stage, world, held_step, monkeypatch):
+    """Press r while an automatic refresh stands before this step."""
+    session = stage.app.session
+    step = getattr(session, held_step)
+    is_held = asyncio.Event()
+    may_go_on = asyncio.Event()
+
+    async def wait_before_step():
+        is_held.set()
+        await may_go_on.wait()
+        await step()
+
+    monkeypatch.setattr(session, held_step, wait_before_step)
+    interval_passes(stage.app, world)
+    await stage.until(is_held.is_set, "the refresh")
+    await stage.pilot.press("r")
+    await stage.until(lambda: sum(not worker.is_finished for worker in stage.app.workers) == 1, "only the refresh")
+    may_go_on.set()
+
+
 @pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
 async def test_r_signs_in_also_while_an_automatic_refresh_is_ending(kind, tmp_path, monkeypatch):
     async with open_ui(tmp_path) as (stage, world):
-        may_end = asyncio.Event()
-        monkeypatch.setattr(stage.app.session, "read_holds", may_end.wait)
+        expire_sign_in(stage, kind, monkeypatch)
+        await press_r_during_a_refresh(stage, world, "read_holds", monkeypatch)
+        await sign_in(stage)
+
+
+@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
+async def test_a_cancelled_sign_in_stays_closed_until_the_next_r(kind, tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
         expire_sign_in(stage, kind, monkeypatch)
         interval_passes(stage.app, world)
-        await stage.sees("must be typed")
+        assert not await is_asking(stage)
+        await press_r_during_a_refresh(stage, world, "_read_clusters", monkeypatch)
+        await stage.sees("Needed to sign in to AWS.")
+        await stage.pilot.press("escape")
+        assert not await is_asking(stage)
         await stage.pilot.press("r")
-        await stage.until(lambda: sum(not worker.is_finished for worker in stage.app.workers) == 1, "only the refresh")
-        may_end.set()
         await sign_in(stage)
 
 
