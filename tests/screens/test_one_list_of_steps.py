@@ -74,8 +74,10 @@ async def texts_of(stage, nouns):
     for noun in nouns:
         stage.app.go(noun, None if noun == "ceremony" else session.fleet.cluster("orders"))
         await stage.shows(noun)
-        await stage.until(lambda: not stage.app.current_screen.busy, "its data")
         await stage.pilot.pause()
+        while stage.app.current_screen.busy:  # news that arrives during a pause starts another read
+            await stage.until(lambda: not stage.app.current_screen.busy, "its data")
+            await stage.pilot.pause()
         texts[noun] = stage.text
     return texts
 
