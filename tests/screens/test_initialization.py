@@ -111,7 +111,7 @@ async def test_verdict_and_result_begin_with_the_takeover(tmp_path: Path) -> Non
         for view in "vI":
             await stage.press(view)
             await stage.pilot.press("f")
-            await stage.sees("ring up orders", "esc cancel")
+            await stage.sees("ring up orders", "What happens", "esc cancel")
             await stage.press("escape")
         await stage.press("x")
         await stage.sees_line("×", "is open to takeover")
