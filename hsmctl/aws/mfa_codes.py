@@ -15,7 +15,7 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 
 
 class SignInNotAsked(Denied):
-    """The UI has shown no prompt, because no key press has started the work. Other work may still ask."""
+    """The UI waits for a key press before it shows the prompt. Work that one has started may still ask."""
 
     def __init__(self, prompt: Prompt) -> None:
         super().__init__("not signed in to AWS", f"the {prompt.kind} must be typed", "press r to enter it")

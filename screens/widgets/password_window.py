@@ -21,7 +21,7 @@ from hsmctl.base.errors import Denied, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
-from hsmctl.screens.state.background.asking import NotAsked, decline_sign_in, may_sign_in, permit_of
+from hsmctl.screens.state.background.asking import DECLINED_SIGN_INS, NotAsked, may_sign_in, permit_of
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.glyph import ROLES, TextRole, content, sign
 from hsmctl.screens.widgets.theme import WINDOW_CSS
@@ -127,11 +127,12 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
         # On the event loop, because this thread can be ahead of the code that gives the permit.
         permit = app.call_from_thread(permit_of, active_worker.get(None))
         if prompt.kind in _SIGN_IN:
-            if permit is None and not app.call_from_thread(lambda: may_sign_in(busy_workers(app), prompt)):
+            may_ask = permit is not None or app.call_from_thread(lambda: may_sign_in(busy_workers(app)))
+            if not may_ask or prompt in DECLINED_SIGN_INS:
                 raise SignInNotAsked(prompt)
             secret = show_window(prompt, "sign in to AWS")
             if secret is None:
-                app.call_from_thread(decline_sign_in, prompt)
+                DECLINED_SIGN_INS.add(prompt)
             return secret
         if permit is None:
             raise NotAsked(prompt)
@@ -148,6 +149,8 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
             if password is None:
                 raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
             app.call_from_thread(after_mfa_code)  # readings may have timed out while the window was open
+        if password is None and prompt.kind is PromptKind.ACCESS_KEY:
+            raise SignInNotAsked(prompt)
         if password is None:
             raise UsageError(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cache
+from threading import RLock
 
 import pytest
 from support.screens.stage import NEVER, staged
@@ -87,6 +88,7 @@ def expire_sign_in(stage, kind, monkeypatch):
         return read_clusters()
 
     monkeypatch.setattr(MFA_CODES, "_failures", {})
+    monkeypatch.setattr(MFA_CODES, "turn", RLock())
     monkeypatch.setattr(session, "_read_account_and_clusters", read_signed_in)
 
 
@@ -238,6 +240,38 @@ async def test_a_cancelled_sign_in_stays_closed_until_the_next_r(kind, tmp_path,
         assert not await is_asking(stage)
         await stage.pilot.press("r")
         await sign_in(stage)
+
+
+@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
+@pytest.mark.parametrize(("screen", "key"), [("overview", "c"), ("net", "r")])
+async def test_one_key_opens_one_sign_in_window_and_r_opens_the_next(kind, screen, key, tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        await stage.enter(screen)
+        await stage.settle()
+        expire_sign_in(stage, kind, monkeypatch)
+        interval_passes(stage.app, world)
+        assert not await is_asking(stage)
+        await stage.pilot.press(key)
+        await stage.sees("Needed to sign in to AWS.")
+        await stage.pilot.press("escape")
+        assert not await is_asking(stage)
+        await stage.pilot.press("r")
+        await sign_in(stage)
+
+
+@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
+async def test_a_running_plan_does_not_reopen_a_cancelled_sign_in(kind, tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        expire_sign_in(stage, kind, monkeypatch)
+        allow_asking("run the test", stage.app.run_worker(asyncio.Event().wait))
+        interval_passes(stage.app, world)
+        await stage.sees("Needed to sign in to AWS.")
+        await stage.pilot.press("escape")
+        await stage.until(lambda: not stage.app.session.fleet.reading, "the end of the refresh")
+        refresh = stage.app.look()
+        await stage.until(lambda: refresh.is_finished or isinstance(stage.app.screen, PasswordWindow), "the refresh")
+        assert not isinstance(stage.app.screen, PasswordWindow)
 
 
 async def test_r_signs_in_also_on_a_screen_that_reads_its_own_data(tmp_path, monkeypatch):

@@ -33,6 +33,7 @@ pytestmark = pytest.mark.extended
 
 SIZE = (120, 40)
 FINISH = Step(action=ClusterAction.FINISH_REPAIR, says="check the cluster")
+MOST_READS = 10
 COUNT = re.compile(r"[Ss]tep (\d+) of (\d+)")
 CURRENT_ROW = re.compile(r"│ ?[●▲] +(\d+) +(\w+(?: \w+)?)")
 
@@ -75,7 +76,9 @@ async def texts_of(stage, nouns):
         stage.app.go(noun, None if noun == "ceremony" else session.fleet.cluster("orders"))
         await stage.shows(noun)
         await stage.pilot.pause()
-        while stage.app.current_screen.busy:  # news that arrives during a pause starts another read
+        for _ in range(MOST_READS):  # news that arrives during a pause starts another read
+            if not stage.app.current_screen.busy:
+                break
             await stage.until(lambda: not stage.app.current_screen.busy, "its data")
             await stage.pilot.pause()
         texts[noun] = stage.text

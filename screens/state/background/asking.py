@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from textual.worker import Worker, active_worker
 
@@ -35,31 +35,26 @@ class AskingPermit:
 
 
 _PERMITS: WeakKeyDictionary[Worker[Any], AskingPermit] = WeakKeyDictionary()
-_SIGNING_IN: WeakKeyDictionary[Worker[Any], set[Prompt]] = WeakKeyDictionary()
-"""The workers that may only sign in, each with the prompts that the operator has cancelled since."""
+_SIGNING_IN: WeakSet[Worker[Any]] = WeakSet()
+DECLINED_SIGN_INS: set[Prompt] = set()
+"""The prompts of a sign-in that were cancelled since the last permit was given. No worker shows them again."""
 
 
 def allow_asking(purpose: str, worker: Worker[Any] | None = None) -> None:
     """Let a worker that was just started, or else the current one, ask for passwords."""
     _PERMITS[worker or active_worker.get()] = AskingPermit(purpose)
+    DECLINED_SIGN_INS.clear()
 
 
 def allow_sign_in(worker: Worker[Any] | None = None) -> None:
     """Like `allow_asking`, but only for the sign-in to AWS."""
-    _SIGNING_IN[worker or active_worker.get()] = set()
+    _SIGNING_IN.add(worker or active_worker.get())
+    DECLINED_SIGN_INS.clear()
 
 
-def decline_sign_in(prompt: Prompt) -> None:
-    """Keep the workers that may only sign in from showing a cancelled prompt again."""
-    for declined in _SIGNING_IN.values():
-        declined.add(prompt)
-
-
-def may_sign_in(workers: Iterable[Worker[Any]], prompt: Prompt) -> bool:
+def may_sign_in(workers: Iterable[Worker[Any]]) -> bool:
     """Return whether one of the running workers may ask. All share one sign-in, whichever of them begins it."""
-    return any(
-        worker in _PERMITS or (worker in _SIGNING_IN and prompt not in _SIGNING_IN[worker]) for worker in workers
-    )
+    return any(worker in _PERMITS or worker in _SIGNING_IN for worker in workers)
 
 
 def permit_of(worker: Worker[Any] | None) -> AskingPermit | None:
