@@ -168,6 +168,7 @@ async def test_f_sets_the_links_where_the_command_line_advises_it(is_saved, tmp_
             assert 'links = ["vpn-1"]' in file.read_text()
         else:
             await stage.sees("Next step")
+            await stage.until(lambda: stage.app.clipboard, "the copied command")
             assert stage.app.clipboard == "hsmctl config set clients.app1.links NAME,NAME --lab"
 
 

@@ -87,8 +87,12 @@ class Stage:
             await self.pilot.pause()
 
     async def press(self, *keys: str) -> None:
-        """Press keys and wait until their requests are answered."""
-        await self.pilot.press(*keys)
+        """Press keys, each after the screen has read its data, and wait until their requests are answered."""
+        for key in keys:
+            await self.pilot.press(key)
+            deadline = time.monotonic() + HELD_AFTER
+            while self._is_screen_reading and time.monotonic() < deadline:
+                await self.pilot.pause(0.01)
         await self._answered()
 
     async def enter(self, line: str) -> None:
@@ -116,6 +120,13 @@ class Stage:
             waited = time.monotonic() - began
             assert waited < PATIENCE, f"{what} is not on the screen:\n{self.text}"
             await self.pilot.pause(max(0.01, waited / 10))  # each look draws the screen
+
+    @property
+    def _is_screen_reading(self) -> bool:
+        """Whether the screen on top waits for its own data. A window's workers may be waiting for the next key."""
+        if not self.app.screen_stack or self.app.screen.is_modal:
+            return False
+        return any(worker.node is self.app.screen and not worker.is_finished for worker in self.app.workers)
 
     async def _answered(self) -> None:
         """A request that waits for a window which stayed open fails the test, instead of holding up the suite."""
