@@ -93,7 +93,7 @@ class OwnData(Generic[Data]):
 
     def allow_asking(self) -> None:
         """Let the reading that is running ask for a password."""
-        if self._reading:
+        if self._reading and not self._reading.is_finished:
             allow_asking(f"read {self._what}", self._reading)
 
     def forget(self) -> None:

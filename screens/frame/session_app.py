@@ -26,7 +26,7 @@ from hsmctl.aws.mfa_codes import SignInNotAsked
 from hsmctl.base.command import Advice
 from hsmctl.base.errors import HsmctlError
 from hsmctl.connection import Connection
-from hsmctl.screens.state.background.asking import allow_asking, allow_sign_in
+from hsmctl.screens.state.background.asking import DECLINED_SIGN_INS, allow_asking, allow_sign_in
 from hsmctl.screens.state.background.background_commands import BackgroundCommands
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.fleet_state import FleetState
@@ -253,8 +253,9 @@ class SessionApp(BaseApp[None]):
 
     @property
     def awaits_sign_in(self) -> bool:
-        """Whether an automatic refresh has found that the sign-in to AWS must be typed."""
-        return any(isinstance(session.fleet.error, SignInNotAsked) for session in self.sessions.members)
+        """Whether the sign-in to AWS was cancelled, or an automatic refresh has found that it must be typed."""
+        errors = (session.fleet.error for session in self.sessions.members)
+        return bool(DECLINED_SIGN_INS) or any(isinstance(error, SignInNotAsked) for error in errors)
 
     def sign_in_again(self) -> None:
         """Read everything again, and let that ask for the sign-in, also if a running refresh does the reading."""

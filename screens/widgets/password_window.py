@@ -149,8 +149,6 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
             if password is None:
                 raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
             app.call_from_thread(after_mfa_code)  # readings may have timed out while the window was open
-        if password is None and prompt.kind is PromptKind.ACCESS_KEY:
-            raise SignInNotAsked(prompt)
         if password is None:
             raise UsageError(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:

@@ -260,15 +260,20 @@ async def test_one_key_opens_one_sign_in_window_and_r_opens_the_next(kind, scree
         await sign_in(stage)
 
 
-@pytest.mark.parametrize("kind", [PromptKind.MFA_CODE, PromptKind.ACCESS_KEY])
-async def test_a_running_plan_does_not_reopen_a_cancelled_sign_in(kind, tmp_path, monkeypatch):
+@pytest.mark.parametrize("returns_to_a_tab", [False, True])
+async def test_a_running_plan_does_not_reopen_a_cancelled_sign_in(returns_to_a_tab, tmp_path, monkeypatch):
     async with open_ui(tmp_path) as (stage, world):
-        expire_sign_in(stage, kind, monkeypatch)
+        await stage.press("6")
+        await stage.settle()
+        expire_sign_in(stage, PromptKind.ACCESS_KEY, monkeypatch)
         allow_asking("run the test", stage.app.run_worker(asyncio.Event().wait))
         interval_passes(stage.app, world)
         await stage.sees("Needed to sign in to AWS.")
         await stage.pilot.press("escape")
         await stage.until(lambda: not stage.app.session.fleet.reading, "the end of the refresh")
+        if returns_to_a_tab:
+            await stage.until(lambda: not stage.app.current_screen.busy, "its data")
+            stage.app.current_screen.come_back()
         refresh = stage.app.look()
         await stage.until(lambda: refresh.is_finished or isinstance(stage.app.screen, PasswordWindow), "the refresh")
         assert not isinstance(stage.app.screen, PasswordWindow)
