@@ -7,7 +7,6 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from itertools import cycle
 
 import boto3
@@ -90,19 +89,31 @@ def let_counts_settle(folder, cluster_id: str) -> None:
     copied_at = datetime.now(UTC) + timedelta(seconds=_COPY_SECONDS)
     first_minute = copied_at.replace(second=0, microsecond=0) + timedelta(minutes=1)
     end = first_minute + timedelta(minutes=10)
-    read_counts = partial(
-        boto3.Session().client("cloudwatch").get_metric_statistics,
+    hsm_ids = hsmctl("hsm list -o name").out.split()
+    cloudwatch = boto3.Session().client("cloudwatch")
+    while True:
+        counts = {hsm_id: last_count(cloudwatch, cluster_id, hsm_id, first_minute) for hsm_id in hsm_ids}
+        if None not in counts.values() and len(set(counts.values())) == 1:
+            return
+        assert datetime.now(UTC) < end, f"the counts stay different: {counts}"
+        time.sleep(_PAUSE_SECONDS)
+
+
+def last_count(cloudwatch, cluster_id: str, hsm_id: str, since: datetime) -> float | None:
+    """Return an HSM's newest count of a full minute since then. The cluster's statistics hide a missing value."""
+    end = datetime.now(UTC).replace(second=0, microsecond=0)
+    if end <= since:
+        return None
+    points = cloudwatch.get_metric_statistics(
         Namespace="AWS/CloudHSM",
         MetricName="HsmKeysTokenOccupied",
-        Dimensions=[{"Name": "ClusterId", "Value": cluster_id}],
-        StartTime=first_minute,
+        Dimensions=[{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}],
+        StartTime=since,
         EndTime=end,
         Period=60,
-        Statistics=["Minimum", "Maximum"],
-    )
-    while not any(counts["Minimum"] == counts["Maximum"] for counts in read_counts()["Datapoints"]):
-        assert datetime.now(UTC) < end, "the counts stay different"
-        time.sleep(_PAUSE_SECONDS)
+        Statistics=["Maximum"],
+    )["Datapoints"]
+    return max(points, key=lambda point: point["Timestamp"])["Maximum"] if points else None
 
 
 def test_scheduled_lines_are_quiet_during_twenty_jobs():
