@@ -42,10 +42,12 @@ EXACT_COMMAND = f"if it is correct as it is, {_SET_SOURCE} '{EXACT_PREFIX}PROGRA
 class Secret:
     """A PIN, password or passphrase; only `reveal` returns its value."""
 
-    __slots__ = ("__weakref__", "_value", "source", "version", "was_refused")
+    __slots__ = ("__weakref__", "_value", "is_generated", "source", "version", "was_refused")
 
     def __init__(self, value: str) -> None:
         self._value = value
+        self.is_generated = False
+        """Whether hsmctl has just made it up, so that it cannot be guessed."""
         self.was_refused = False
         """Whether hsmctl or a login has refused it, so that its source may hold a newer one by now."""
         self.source: Source | None = None
@@ -148,6 +150,10 @@ class SecretCache:
                     secret.source = source
                 self._secrets[key] = secret
             return self._secrets[key]
+
+    def find(self, source: Source, prompt: Prompt) -> Secret | None:
+        """Return the secret that was typed at this prompt; None if it was not asked for."""
+        return self._secrets.get((source, prompt))
 
     def move(self, old: Source, new: Source) -> None:
         """File the cached secrets of the source `old` under the source `new`."""

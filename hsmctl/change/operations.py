@@ -158,6 +158,7 @@ class Operations:
             if operation.destructive and not confirmed:
                 hint = f"--confirm {shell_word(operation.confirmation)}"
                 raise UsageError(operation_id, "an unfinished step is destructive and must be confirmed again", hint)
+            playbook.resuming(operation)
             overridden = [check for check in reviewed if check.waived]
             all_reasons = {check.waiver: check.waived for check in overridden} | dict(reasons or {})
             self._record(

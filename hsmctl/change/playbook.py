@@ -84,6 +84,8 @@ class Playbook:
     """What the names of hosts, tokens and settings refer to in this process; `app/plans.py` sets it."""
     starting: Callable[[Plan], Plan] = lambda plan: plan
     """Called before anything is recorded; raises an error to refuse the start."""
+    resuming: Callable[[Operation], None] = lambda _: None
+    """The same for an operation that is resumed. Unlike a check it may prompt, because a review does not call it."""
     risk: Callable[[Operation], str] = lambda _: ""
     """A sentence about a danger that lasts while the operation stays where it is; empty if there is none."""
     stop_note: Callable[[Operation], str] = lambda _: ""

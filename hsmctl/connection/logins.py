@@ -161,6 +161,16 @@ class Logins:
             _refuse_whole_pin(prompt.owner, secret)
         return secret
 
+    def unsaved_password(self, user: str, cluster: Cluster | str) -> Secret:
+        """Return a password that a change has set without saving it, whatever source the settings name for the user.
+
+        It is the new password that was typed for this change. After an interruption it is asked for.
+        """
+        new_password = self._answers.find(_prompt_source_for(id_of(cluster)), Prompt(PromptKind.NEW_PASSWORD, user))
+        if new_password is not None:
+            return new_password
+        return self._read(self._answers, Source(SourceKind.PROMPT), Prompt(PromptKind.PASSWORD, user), cluster)
+
     def confirm(self, password: Secret, prompt: Prompt, cluster: Cluster | str | None) -> None:
         """Ask for a typed password a second time, and raise UsageError if the entries differ."""
         if self.secret_for_change(prompt.for_confirmation(), cluster) != password:

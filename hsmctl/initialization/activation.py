@@ -2,7 +2,7 @@
 
 Each password is generated, saved and read back before it is set on the HSM. It is kept only in its sink. The
 operation's journal stores the sink, and every step reads the password from there, so that another process can resume
-the operation.
+the operation. With the sink `prompt` it is typed instead, and kept nowhere (`typed_passwords.py`).
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ from hsmctl.base.settings.hints import FILE
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepUser
+from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
 from hsmctl.cluster.admission import Admissions
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.cli_session_commands import NoSession
-from hsmctl.host.rules.user import check_name
+from hsmctl.host.rules.user import Role, check_name
 from hsmctl.initialization.io.activation import CliActivation
 from hsmctl.initialization.rules.activation_steps import (
     FIRST_ADMIN,
@@ -40,10 +41,12 @@ from hsmctl.initialization.rules.activation_steps import (
     login_test_step,
     second_admin_step,
 )
-from hsmctl.initialization.rules.up_steps import has_addresses
+from hsmctl.initialization.rules.up_steps import PlannedUser, UpAction, has_addresses, password_step
+from hsmctl.initialization.typed_passwords import TypedPasswords, unsaved_warnings
 from hsmctl.initialization.up_hosts import UpHosts
 from hsmctl.password.io.storage import PasswordStorage
 from hsmctl.password.passwords import Passwords, new_password, place_uses
+from hsmctl.password.rules.typed_place import TYPED
 from hsmctl.state.rules.initialization import ANCHOR
 
 SECOND_ADMIN = "admin2"
@@ -75,22 +78,31 @@ class Activations(Service):
         """
         second_admin = check_name(second_admin)
         follows_settings = not first_sink and second_admin == SECOND_ADMIN
-        first_sink = self.use(Passwords).place(FIRST_ADMIN, first_sink, cluster)
-        second_sink = self.use(Passwords).place(second_admin, second_sink, cluster)
+        first_sink = self.use(Passwords).admin_place(FIRST_ADMIN, first_sink, cluster)
+        second_sink = self.use(Passwords).admin_place(second_admin, second_sink, cluster)
         sinks = [(FIRST_ADMIN, first_sink)]
         if second_sink or not follows_settings:
             sinks.append((second_admin, second_sink))
         self._validate_request(cluster, sinks)
-        steps = (self._saving_step("first", FIRST_ADMIN, first_sink), *activation_steps(first_sink))
+        typed_admins = [
+            PlannedUser(name=user, role=Role.ADMIN, sink=sink, cluster=cluster.cluster_id)
+            for user, sink in sinks
+            if sink == TYPED
+        ]
+        steps = (
+            *map(password_step, typed_admins),
+            *self._saving_steps("first", FIRST_ADMIN, first_sink),
+            *activation_steps(first_sink),
+        )
         advice = "the cluster gets only one admin, unless you add --second-sink WHERE"
         if second_sink:
             steps += (
-                self._saving_step("second", second_admin, second_sink),
+                *self._saving_steps("second", second_admin, second_sink),
                 second_admin_step(second_admin, first_sink, second_sink),
                 login_test_step(second_admin, second_sink),
             )
             advice = "keep the two passwords in different places"
-        warnings = (f"AWS cannot recover a lost admin password: {advice}",)
+        warnings = (f"AWS cannot recover a lost admin password: {advice}", *unsaved_warnings(sinks))
         preconditions = (self._check_hsm_reachable(cluster),)
         return self.connection.plan(
             "cluster", f"activate {cluster.cluster_id}", cluster, steps, preconditions, warnings=warnings
@@ -106,9 +118,16 @@ class Activations(Service):
             ClusterAction.WRITE_SECRET: Runner(
                 self._save_password, self._find_written_password, self._generate_password, impact=Impact.NONE
             ),
-            ClusterAction.ACTIVATE: Runner(self._activate, self._find_activation, impact=Impact.FINAL),
-            ClusterAction.PROVE_LOGIN: Runner(self._test_login, impact=Impact.NONE),
-            ClusterAction.CREATE_ADMIN: Runner(self._create_second_admin, self._find_created_admin, impact=Impact.NONE),
+            UpAction.PROVIDE_PASSWORD: Runner(
+                self._provide_password, lambda _, __: None, secrets=self._new_secrets, impact=Impact.NONE
+            ),
+            ClusterAction.ACTIVATE: Runner(
+                self._activate, self._find_activation, secrets=self._new_secrets, impact=Impact.FINAL
+            ),
+            ClusterAction.PROVE_LOGIN: Runner(self._test_login, secrets=self._login_secrets, impact=Impact.NONE),
+            ClusterAction.CREATE_ADMIN: Runner(
+                self._create_second_admin, self._find_created_admin, secrets=self._creation_secrets, impact=Impact.NONE
+            ),
         }
         return {
             action: replace(runner, uses=_step_uses, upgrade=_make_sink_paths_absolute)
@@ -123,16 +142,19 @@ class Activations(Service):
                 f"{cluster.cluster_id} is {cluster.state}", "only INITIALIZED clusters can be activated", fix
             )
         users, places = zip(*sinks, strict=True)
-        if not all(places) or places[0] in places[1:]:
-            why = "--sink is missing"
-            if places[0]:
-                why = "the two admin passwords must be saved in different places"
-            hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2"
+        if not all(places) or (places[0] != TYPED and places[0] in places[1:]):
+            why = "the two admin passwords must be saved in different places"
+            if not places[0]:
+                why = "--sink is missing"
+            elif places[0] == TYPED:
+                why = "--second-sink is missing"
+            hint = "--sink file:/media/a/admin --second-sink file:/media/b/admin2; the place prompt saves nothing"
             raise UsageError("where to save the passwords", why, hint)
         if FIRST_ADMIN in users[1:]:
             raise UsageError(f"second admin {FIRST_ADMIN}", "the name must differ from admin", "--second-admin anna")
         for user, sink in sinks:
-            self.use(Passwords).storage(sink, user).check_free()
+            if sink != TYPED:
+                self.use(Passwords).storage(sink, user).check_free()
 
     def _check_hsm_reachable(self, cluster: Cluster) -> Precondition:
         """Check that cloudhsm-cli reaches the HSM before any password is saved."""
@@ -169,12 +191,29 @@ class Activations(Service):
                 return Command("client fix", name, cluster=cluster.cluster_id, options={"--ca": FILE})
         return error.hint
 
-    def _saving_step(self, ordinal: str, user: str, sink: str) -> Step:
-        return Step(
-            action=ClusterAction.WRITE_SECRET,
-            says=f"save the {ordinal} admin's new password in {self.use(Passwords).describe_place(sink, user)}",
-            inputs=SavedPassword(sink=sink, user=user).stored(),
-        )
+    def _saving_steps(self, ordinal: str, user: str, sink: str) -> Iterator[Step]:
+        if sink != TYPED:
+            yield Step(
+                action=ClusterAction.WRITE_SECRET,
+                says=f"save the {ordinal} admin's new password in {self.use(Passwords).describe_place(sink, user)}",
+                inputs=SavedPassword(sink=sink, user=user).stored(),
+            )
+
+    def _provide_password(self, step: Step, results: StepResults) -> Wait[StepResults]:
+        user = PlannedUser.of(step.inputs)
+        yield from self.use(Passwords).obtain_password(user.sink, user.name, results.get("cluster_id", user.cluster))
+        return {}
+
+    def _new_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        return self.use(TypedPasswords).new_secrets(StepUser.of(step.inputs).name or FIRST_ADMIN, operation)
+
+    def _login_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        admin = AdminLogin.of(step.inputs)
+        return self.use(TypedPasswords).login_secrets(admin.name, admin.sink, operation)
+
+    def _creation_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
+        yield from self.use(TypedPasswords).login_secrets(FIRST_ADMIN, NewAdmin.of(step.inputs).admin_sink, operation)
+        yield from self._new_secrets(step, operation)
 
     def _generate_password(self, step: Step, _: StepResults) -> StepResults:
         """Generate the step's password before the step starts, and return its digest for the journal.
@@ -203,7 +242,7 @@ class Activations(Service):
 
     def _activate(self, step: Step, results: StepResults) -> Wait[StepResults]:
         sink = SavedPassword.of(step.inputs).sink
-        password = self._read_password(sink, FIRST_ADMIN, results)
+        password = self._password_to_set(sink, FIRST_ADMIN, results)
         yield "cluster activate"
         with self._add_password_place_to_hint(sink, FIRST_ADMIN):
             self.use(CliActivation).activate(self.account.cluster(results["cluster_id"]), password)
@@ -225,7 +264,7 @@ class Activations(Service):
     def _create_second_admin(self, step: Step, results: StepResults) -> Wait[StepResults]:
         new_admin = NewAdmin.of(step.inputs)
         first_password = self._read_password(new_admin.admin_sink, FIRST_ADMIN, results)
-        password = self._read_password(new_admin.sink, new_admin.name, results)
+        password = self._password_to_set(new_admin.sink, new_admin.name, results)
         yield f"creating {new_admin.name}"
         cluster = self.account.cluster(results["cluster_id"])
         with self._add_password_place_to_hint(new_admin.sink, new_admin.name):
@@ -242,6 +281,8 @@ class Activations(Service):
         try:
             yield
         except NoSession as error:
+            if sink == TYPED:
+                raise
             fix = error.hint + f"; give {user} the password in {self.use(Passwords).describe_place(sink, user)}"
             raise NoSession(error.what, error.why, fix) from error
 
@@ -250,6 +291,11 @@ class Activations(Service):
         if AdminLogin.of(step.inputs).name in admins:
             return {}
         return None
+
+    def _password_to_set(self, sink: str, user: str, results: StepResults) -> Secret:
+        if sink == TYPED:
+            return self.use(Passwords).prompt_for_new(user, results["cluster_id"])
+        return self._read_password(sink, user, results)
 
     def _read_password(self, sink: str, user: str, results: StepResults) -> Secret:
         return self.use(Passwords).read_saved(sink, user, results["cluster_id"])

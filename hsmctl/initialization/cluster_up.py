@@ -78,9 +78,11 @@ from hsmctl.initialization.rules.up_steps import (
     planned_cluster,
     up_steps,
 )
+from hsmctl.initialization.typed_passwords import unsaved_warnings
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, ChosenHosts, UpHost, UpHosts, ca_file_checks, change_checks
 from hsmctl.password.passwords import FROM_CONTEXT, Passwords
 from hsmctl.password.places import PasswordPlaces
+from hsmctl.password.rules.typed_place import TYPED, is_typed
 from hsmctl.state.rules.initialization import ANCHOR
 
 _CA_HINT = "--ca-key FILE --ca-cert FILE, --ca-token NAME --ca-key KEY, --ca-key-out FILE, or --trust-anchor FILE"
@@ -100,7 +102,7 @@ class UpRequest:
     authority: CaChoice = field(default_factory=CaChoice)
     identity: HardwareCheck = field(default_factory=HardwareCheck)
     sink: str = ""
-    """Where the first admin's password is saved; empty to use the context's setting."""
+    """Where the first admin's password is saved, or `prompt`; empty to use the context's setting."""
     second_admin: str = "admin2"
     second_sink: str = ""
     peers: tuple[str, ...] = ()
@@ -338,8 +340,8 @@ class ClusterUp(Service):
         passwords = self.use(Passwords)
         later = LaterOptions(hsms=request.hsms, trust_anchor=request.authority.anchor or None)
         if request.sink:
-            later = replace(later, sink=passwords.place(FIRST_ADMIN, request.sink, cluster))
-        if second_sink := passwords.place(request.second_admin, request.second_sink, cluster):
+            later = replace(later, sink=passwords.admin_place(FIRST_ADMIN, request.sink, cluster))
+        if second_sink := passwords.admin_place(request.second_admin, request.second_sink, cluster):
             later = replace(later, second_admin=request.second_admin)
         if request.second_sink:
             later = replace(later, second_sink=second_sink)
@@ -591,7 +593,10 @@ class ClusterUp(Service):
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)
         users = [planned_user(name=FIRST_ADMIN, role=Role.ADMIN, sink=self._admin_sink(cluster, request))]
-        second_sink = passwords.place(second_admin, request.second_sink, cluster)
+        second_sink = passwords.admin_place(second_admin, request.second_sink, cluster)
+        # The setting alone makes no run ask for a new password on a cluster that is in use.
+        if second_sink == TYPED and not (request.second_sink or needs_activation(cluster)):
+            second_sink = ""
         if second_sink and not self._second_admin_has_left(cluster, request):
             users.append(planned_user(name=second_admin, role=Role.ADMIN, sink=second_sink))
         user_sink = passwords.place_of(context.password, crypto_user)
@@ -623,20 +628,20 @@ class ClusterUp(Service):
         own folder.
         """
         passwords = self.use(Passwords)
-        sink = passwords.place(FIRST_ADMIN, request.sink, cluster)
+        sink = passwords.admin_place(FIRST_ADMIN, request.sink, cluster)
         if not sink and self.context.conveniences.own_secrets:
             lab_file = Source(SourceKind.FILE, (str(self.connection.settings.lab_home / "secrets" / FIRST_ADMIN),))
             sink = passwords.place_of(lab_file, FIRST_ADMIN)
         if not sink and needs_activation(cluster):
             name_place = self.use(PasswordPlaces).missing_place_command(cluster.cluster_id or cluster.name, FIRST_ADMIN)
-            fix = "--sink secretsmanager:hsm/admin, or " + name_place
+            fix = "--sink secretsmanager:hsm/admin, or --sink prompt to type it and save nothing, or " + name_place
             raise UsageError("nowhere to save the admin's password", "hsmctl saves the password before it sets it", fix)
         return sink
 
     def _describe_password_step(self, user: str, sink: str, cluster: Cluster) -> str:
-        """Return the plan's line on where the user's password comes from: typed, already saved, or generated."""
-        if not sink:
-            return f"ask for the new password of {user}"
+        """Return the plan's line on where the user's password comes from, unless it is typed."""
+        if is_typed(sink):
+            return ""
         passwords = self.use(Passwords)
         if passwords.has(sink, user, cluster):
             return f"use the password of {user} that is in {passwords.describe_place(sink, user)}"
@@ -756,8 +761,10 @@ class ClusterUp(Service):
             context = self.connection.context_of(cluster)
             if absent := absent_users(context, [user.name for user in users]):
                 yield absent_users_warning(context, cluster, absent)
+            yield from unsaved_warnings((user.name, user.sink) for user in users)
         for user in users:
-            yield from self.use(PasswordPlaces).reuse_warnings(cluster, user.name, user.sink)
+            if not is_typed(user.sink):
+                yield from self.use(PasswordPlaces).reuse_warnings(cluster, user.name, user.sink)
         hsm_count = len(existing_hsms(cluster))
         if request.hsms < hsm_count:
             command = Command("cluster scale", cluster=cluster.cluster_id, options={"--to": str(request.hsms)})

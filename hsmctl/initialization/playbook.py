@@ -21,6 +21,7 @@ from hsmctl.connection import Service
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.initialization import Initializations
 from hsmctl.initialization.leftovers import Leftovers
+from hsmctl.initialization.typed_passwords import TypedPasswords
 from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.repairing.hsm_repair import HsmRepairs
 
@@ -45,7 +46,13 @@ class AllClusterSteps(Service):
             wait, run=partial(self.use(Leftovers).wait_and_report, wait.run)
         )
         runners = {**cluster_playbook.runners, **own_runners}
-        return replace(cluster_playbook, runners=runners, risk=takeover_warning_after, sequel=self._sequel)
+        return replace(
+            cluster_playbook,
+            runners=runners,
+            resuming=self.use(TypedPasswords).ask_before_resuming,
+            risk=takeover_warning_after,
+            sequel=self._sequel,
+        )
 
     def _sequel(self, plan: Plan) -> Plan | None:
         """Plan the end of a repair or parking that AWS has overtaken, with the same care for the clients."""

@@ -43,17 +43,19 @@ from hsmctl.cluster.rules.initialization import check_same_ca
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.client_check import ClientState
-from hsmctl.host.rules.user import ADMIN_NAME
+from hsmctl.host.rules.user import ADMIN_NAME, Role
 from hsmctl.initialization.absent_users import absent_users, absent_users_warning, further_users
 from hsmctl.initialization.cluster_up import ClusterUp
 from hsmctl.initialization.host_proofs import ALLOW_UNREACHABLE
 from hsmctl.initialization.playbook import AllClusterSteps
 from hsmctl.initialization.rules.activation_steps import NewAdmin
 from hsmctl.initialization.rules.up_steps import Admission, ClientInputs, Ending, PlannedUser, UpAction, has_addresses
+from hsmctl.initialization.typed_passwords import TypedPasswords
 from hsmctl.initialization.up_hosts import SWITCH_CLIENT, UpHosts, ca_file_checks, left_out_warning
 from hsmctl.initialization.up_resumption import UpResumption, switch_reason
 from hsmctl.key.admin_login.admins import Admins
 from hsmctl.password.passwords import Passwords, place_uses
+from hsmctl.password.rules.typed_place import is_typed
 from hsmctl.state.rules.initialization import ANCHOR
 from hsmctl.state.rules.observation import Topic
 from hsmctl.sync.checking.checks import SyncChecks
@@ -85,25 +87,21 @@ class UpSteps(Service):
         create = cluster_playbook.runners[ClusterAction.CREATE_HSM]
         create_cluster = cluster_playbook.runners[ClusterAction.CREATE_CLUSTER]
         submit = cluster_playbook.runners[ClusterAction.INITIALIZE]
+        provide_password = cluster_playbook.runners[UpAction.PROVIDE_PASSWORD]
         with_host_checks = self.use(UpResumption).with_host_checks
         repeatable = partial(Runner, look=lambda _, __: None)
         own_runners: dict[str, Runner] = {
             ClusterAction.CREATE_CLUSTER: replace(
                 create_cluster,
                 run=partial(self._create_cluster, create_cluster.run),
+                look=partial(self._find_created_cluster, create_cluster),
                 checks=with_host_checks(create_cluster.checks),
             ),
             ClusterAction.INITIALIZE: replace(submit, upgrade=_upgrade_add_host, checks=with_host_checks(None)),
             ClusterAction.CREATE_HSM: replace(
                 create, run=partial(self._create_hsm, create.run), checks=with_host_checks(create.checks)
             ),
-            UpAction.PROVIDE_PASSWORD: repeatable(
-                self._provide_password,
-                uses=_step_uses,
-                secrets=self._new_password_secrets,
-                impact=Impact.NONE,
-                checks=with_host_checks(None),
-            ),
+            UpAction.PROVIDE_PASSWORD: replace(provide_password, uses=_step_uses, checks=with_host_checks(None)),
             UpAction.ADMIT_CLIENT: repeatable(self._admit_clients, impact=Impact.NONE),
             UpAction.EXPORT_CSR: repeatable(
                 self._export_csr, uses=_step_uses, impact=Impact.NONE, reasons={ALLOW_UNREACHABLE: "allow_unreachable"}
@@ -146,6 +144,13 @@ class UpSteps(Service):
         self.connection.logins.carry_answers(name, created["cluster_id"])
         return created
 
+    def _find_created_cluster(self, creation: Runner, step: Step, results: StepResults) -> StepResults | None:
+        """Look for the cluster of an interrupted creation; the passwords that were typed for its name apply to it."""
+        created = creation.look(step, results) if creation.look else None
+        if created:
+            self.connection.logins.carry_answers(step_tags(step)["Name"], created["cluster_id"])
+        return created
+
     def _check_restored_ca(self, step: Step, results: StepResults) -> Wait[StepResults]:
         yield "comparing the CA with the cluster's certificate"
         cluster = self._cluster(results)
@@ -163,26 +168,21 @@ class UpSteps(Service):
             yield from self.use(Clusters).wait(results["cluster_id"], _is_settled, _HSM_SECONDS)
         return (yield from create(step, results))
 
-    def _provide_password(self, step: Step, _: StepResults) -> Wait[StepResults]:
-        user = PlannedUser.of(step.inputs)
-        yield from self.use(Passwords).obtain_password(user.sink, user.name, user.cluster)
-        return {}
-
-    def _new_password_secrets(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        user = PlannedUser.of(step.inputs)
-        return self.use(Passwords).new_secrets(user.sink, user.name, user.cluster)
-
     def _user_secrets(self, step: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the secrets that creating a user may prompt for: the admin's login, and the new password.
 
-        The login is needed only if the admin's password has no sink, which is possible only for a cluster that was
-        activated before this operation.
+        The admin's password can be without a sink only for a cluster that was activated before this operation.
         """
-        if not NewAdmin.of(step.inputs).admin_sink:  # then the cluster exists
-            access = AdminAccess(cluster_id=operation.found["cluster_id"], host=PlannedUser.of(step.inputs).host)
-            for secret in self.use(Admins).login_secrets(access):
-                yield replace(secret, test=partial(_try_login, secret.test))
-        yield from self._new_password_secrets(step, operation)
+        user = PlannedUser.of(step.inputs)
+        admin_sink = NewAdmin.of(step.inputs).admin_sink
+        typed_passwords = self.use(TypedPasswords)
+        if admin_sink:
+            logins = typed_passwords.login_secrets(ADMIN_NAME, admin_sink, operation)
+        else:
+            logins = self.use(Admins).login_secrets(AdminAccess(cluster_id=operation.target, host=user.host))
+        for secret in logins:
+            yield replace(secret, test=partial(_try_login, secret.test))
+        yield from typed_passwords.new_secrets(user.name, operation)
 
     def _sync_check_secrets(self, _: Step, operation: Operation) -> Iterator[StepSecret]:
         """Yield the prompt for the crypto user's password, unless it is stored or this operation sets it.
@@ -193,9 +193,7 @@ class UpSteps(Service):
         cluster = operation.found.get("cluster_id") or step_tags(steps[ClusterAction.CREATE_CLUSTER])["Name"]
         connection = self.connection.with_new_settings(operation.plan.settings)
         context = connection.context_of(cluster)
-        new_users = [
-            StepUser.of(record.step.inputs).name for record in operation.left if record.step.action == UpAction.ADD_USER
-        ]
+        new_users = self.use(TypedPasswords).unset_users(operation)
         login = connection.logins.find(cluster)
         if login.is_named and not login.is_stored and context.user.lower() not in new_users:
             yield StepSecret(read=partial(connection.logins.get, cluster))
@@ -269,8 +267,8 @@ class UpSteps(Service):
     def _add_user(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create a user unless it exists; raise OperationFailed if it has another role or is not on every HSM.
 
-        The steps of `user create` do the work, as the first admin and with the user's sink. A user without a sink has a
-        typed password. That is kept in memory, so that the sync check does not ask for it again.
+        The steps of `user create` do the work, as the first admin and with the user's sink. The crypto user's typed
+        password is kept in memory, so that the sync check does not ask for it again.
         """
         user = PlannedUser.of(step.inputs)
         cluster = self._cluster(results)
@@ -285,8 +283,7 @@ class UpSteps(Service):
             except AlreadyExists as error:  # an open operation would block `user repair`
                 raise OperationFailed(error.what, error.why, error.hint + "; then run cluster up again") from error
         else:
-            # Secrets that were typed for the cluster's name now apply to its id.
-            self.connection.logins.carry_answers(user.cluster, cluster.cluster_id)
+            sink = "" if is_typed(user.sink) else user.sink
             access = AdminAccess(
                 cluster_id=cluster.cluster_id,
                 host=user.host,
@@ -297,14 +294,12 @@ class UpSteps(Service):
             self.use(Guards).check_connected(cluster.cluster_id, user.host).check()
             check_preconditions(plan)
             # Missing credentials of the admin must stop the step before a new password is saved.
-            if user.sink:
+            if sink:
                 self.use(Admins).read_credentials(access)
-            steps = [
-                replace(planned_step, inputs={**planned_step.inputs, "sink": user.sink}) for planned_step in plan.steps
-            ]
+            steps = [replace(planned_step, inputs={**planned_step.inputs, "sink": sink}) for planned_step in plan.steps]
             user_results = yield from _run_steps(steps, accounts.playbook(), results)
             check_proved(user.name, user_results)
-            if not user.sink:
+            if not sink and user.role is Role.CRYPTO_USER:
                 password = self.use(Passwords).prompt_for_new(user.name, cluster)
                 self.connection.logins.keep_password(
                     self.connection.context_of(cluster).user, cluster.cluster_id, password

@@ -30,6 +30,7 @@ from hsmctl.change.rules.uses import Uses
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import check_password
 from hsmctl.password.io.storage import PasswordFile, PasswordStorage, password_storage
+from hsmctl.password.rules.typed_place import TYPED, is_typed
 from hsmctl.password.same_place import SecretLocation, is_same_place
 
 PASSWORD_LENGTH = 24
@@ -60,6 +61,13 @@ class Passwords(Service):
         if sink:
             return self.storage(sink, user).word
         return self.place_of(self.connection.context_of(cluster).password_source(user), user)
+
+    def admin_place(self, admin: str, sink: str, cluster: Cluster) -> str:
+        """Return the place of a new cluster's admin as `place` does, or `TYPED` if `prompt` is named as the place."""
+        source = self.connection.context_of(cluster).password_source(admin)
+        if sink == TYPED or (not sink and source == Source(SourceKind.PROMPT)):
+            return TYPED
+        return self.place(admin, sink, cluster)
 
     @property
     def home(self) -> SecretLocation:
@@ -116,6 +124,8 @@ class Passwords(Service):
 
     def read_saved(self, place: str, user: str, cluster: Cluster | str | None) -> Secret:
         """Return the password in a place; raise Conflict if the place is empty."""
+        if place == TYPED:
+            return self.connection.logins.unsaved_password(user, cluster or "")
         if place == FROM_CONTEXT:
             context = self.connection.context_of(cluster)
             main_user_source = context.password if user == context.user.lower() else None
@@ -135,10 +145,10 @@ class Passwords(Service):
         Raises UsageError if CloudHSM does not accept the password, or the two typed ones differ.
 
         Args:
-            place: Where the password is stored; with "", it is typed instead.
+            place: Where the password is stored; with "" or `TYPED`, it is typed instead.
             pending: Whether to use the store beside the place that holds the user's next password during a rotation.
         """
-        if not place:
+        if is_typed(place):
             return self.prompt_for_new(user, cluster)
         if place == FROM_CONTEXT:
             password = self.read_saved(place, user, cluster)
@@ -166,7 +176,7 @@ class Passwords(Service):
 
     def new_secrets(self, place: str, user: str, cluster: Cluster | str | None) -> Iterator[StepSecret]:
         """Yield the secret that `obtain_password` would prompt for, so that it can be asked for in advance."""
-        if not place:
+        if is_typed(place):
             yield StepSecret(read=partial(self.prompt_for_new, user, cluster), is_new=True)
 
     def save(self, storage: PasswordStorage, password: Secret) -> Wait[Secret]:
@@ -264,7 +274,9 @@ def check_settable(password: Secret, where: str) -> None:
 def new_password() -> Secret:
     """Return a random password of letters and digits."""
     alphabet = string.ascii_letters + string.digits
-    return Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
+    password = Secret("".join(secrets.choice(alphabet) for _ in range(PASSWORD_LENGTH)))
+    password.is_generated = True
+    return password
 
 
 def place_uses(*places: str) -> Uses:

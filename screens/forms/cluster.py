@@ -31,7 +31,7 @@ _BALANCED = "balanced"
 _HOURS_A_MONTH = 730
 _MOST_HSMS = 32
 _MODES = (Pick("fips", "FIPS"), Pick("non_fips", "Non-FIPS"))
-_SINK_HELP = "Where the generated password is saved. hsmctl asks for it until the context names it as passwords.admin."
+_SINK_HELP = "Where a generated password is saved. Enter prompt to type your own, which is saved nowhere."
 
 
 def add_hsm(situation: FormSituation) -> Layout:

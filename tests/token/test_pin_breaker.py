@@ -22,7 +22,8 @@ from support.world import CLUSTER, FakeClock
 
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, PinRefused, Unreachable
-from hsmctl.base.secret import Secret
+from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.password.passwords import new_password
 from hsmctl.token.io.agent_tokens import Tokens
 from hsmctl.token.io.pin_breaker import FRESH_SECONDS, FileBreaker
 from hsmctl.token.login import Login
@@ -271,3 +272,27 @@ def test_a_damaged_key_allows_no_login_before_the_refusals_are_reset(tmp_path: P
     guard.reset(guard.refused_logins())
     with guard.gate(ONE, LOGIN, PATIENCE):
         assert (tmp_path / "breaker.key.damaged").read_bytes() == b"cut"
+
+
+def accepted_notes(folder: Path, password: Secret) -> list[str]:
+    with FileBreaker(folder, FakeClock()).gate(ONE, Login("ops_cu", password), 1e12):
+        pass
+    return [path.name for path in folder.glob("locks/accepted-*")]
+
+
+def test_the_note_of_an_accepted_login_is_the_same_for_every_typed_password(tmp_path: Path) -> None:
+    assert accepted_notes(tmp_path, Secret(PIN)) == accepted_notes(tmp_path, Secret("another one"))
+    assert FileBreaker(tmp_path, FakeClock()).last_accepted(CLUSTER, "ops_cu")
+
+
+def test_the_fingerprint_that_an_earlier_release_noted_for_a_typed_password_is_deleted(tmp_path: Path) -> None:
+    stored = Secret(PIN)
+    stored.source = Source(SourceKind.FILE, ("pin",))
+    (with_fingerprint,) = accepted_notes(tmp_path, stored)
+    assert with_fingerprint not in accepted_notes(tmp_path, Secret(PIN))
+
+
+def test_the_login_that_proves_a_generated_password_is_noted_for_that_password(tmp_path: Path) -> None:
+    password = new_password()
+    accepted_notes(tmp_path, password)
+    assert FileBreaker(tmp_path, FakeClock()).accepted_at(CLUSTER, Login("ops_cu", password))

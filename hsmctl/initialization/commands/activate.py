@@ -25,7 +25,7 @@ from hsmctl.password.passwords import SINK_HELP
     "first",
     metavar="WHERE",
     default="",
-    help=f"Where to save the admin's new password: {SINK_HELP}. Default: as the context says.",
+    help=f"Where to save the admin's new password: {SINK_HELP}; prompt to type it. Default: as the context says.",
 )
 @click.option(
     "--second-sink", "second", cls=Rare, metavar="WHERE", default="", help="Where to save the second admin's password."
@@ -41,7 +41,7 @@ from hsmctl.password.passwords import SINK_HELP
 )
 @changes
 def activate(session: Session, cluster: str | None, first: str, second: str, name: str, options: ChangeOptions) -> int:
-    """Activate an initialized cluster. Saves new passwords for two admins, sets them and tests both logins."""
+    """Activate an initialized cluster. Sets new passwords for two admins, and tests both logins."""
 
     def make_plan() -> Plan:
         selected_cluster = session.connection.account.cluster_or_only(cluster)

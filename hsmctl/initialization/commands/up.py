@@ -100,7 +100,7 @@ class UpResult:
     "--sink",
     metavar="WHERE",
     default="",
-    help=f"Where the admin's password is kept: {SINK_HELP}. Default: as the context says.",
+    help=f"Where the admin's password is kept: {SINK_HELP}; prompt to type it. Default: as the context says.",
 )
 @click.option(
     "--second-sink", cls=Rare, metavar="WHERE", default="", help="Where the password of a second admin is kept."

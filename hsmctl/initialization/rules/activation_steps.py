@@ -22,7 +22,7 @@ class SavedPassword(Inputs):
     """The inputs of a step with an admin's password."""
 
     sink: str
-    """Where the password is saved."""
+    """Where the password is saved; `prompt` if it is typed."""
     user: str = ""
     """The admin whose password it is; set only in the step that saves it."""
 

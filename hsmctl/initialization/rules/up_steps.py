@@ -4,8 +4,8 @@
 `cluster_up.py` built. The steps are only data; `up_playbook.py` performs them. The classes derived from `Inputs` are
 the steps' arguments, which the operation's journal stores.
 
-Passwords are saved before anything is bought. The client host is ready before the cluster is initialized, because from
-then until its activation anyone who reaches the HSM can take it over.
+Passwords are saved or typed before anything is bought. The client host is ready before the cluster is initialized,
+because from then until its activation anyone who reaches the HSM can take it over.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from hsmctl.cluster.rules.scale import emptiest_zones, hsm_counts
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.user import FULL, INCONSISTENT, HsmUser, Role
 from hsmctl.initialization.rules.activation_steps import activation_steps, login_test_step
+from hsmctl.password.rules.typed_place import is_typed
 
 NOUN = "cluster up"
 """The name under which these plans are stored, and by which the code that runs them is found."""
@@ -51,7 +52,7 @@ _FIRST_HSM = "hsm_0"
 
 
 class UpAction(StrEnum):
-    """The steps that only `cluster up` has; the journal stores these words."""
+    """The steps of `cluster up`; the journal stores these words. `cluster activate` has the first one too."""
 
     PROVIDE_PASSWORD = "provide-password"  # noqa: S105 - an action, not a password
     ADMIT_CLIENT = "admit-client"
@@ -70,7 +71,7 @@ class PlannedUser(Inputs):
     name: str
     role: Role
     sink: str
-    """Where the user's password is saved; empty if the operator types it."""
+    """Where the user's password is saved. If the operator types it, this is `prompt` for an admin, and else empty."""
     kept: str = ""
     """The plan's line that says where the password comes from or is saved."""
     host: str = ""
@@ -194,7 +195,7 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
         steps += check_ca_steps(target.authority)
     if needs_activation(cluster):
         for user in (target.admin, *target.users):
-            steps.append(Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored()))
+            steps.append(password_step(user))
     steps += creation_steps
     steps += _initialization_steps(cluster, target, cluster_changes=bool(creation_steps))
     steps += _user_steps(cluster, target)
@@ -209,6 +210,14 @@ def up_steps(cluster: Cluster, target: UpTarget) -> tuple[Step, ...]:
     says = f"check that the HSMs are in sync, through {target.client.host}"
     steps.append(Step(action=UpAction.CHECK_SYNC, says=says, effect=Effect.WAIT, inputs=target.ending.stored()))
     return tuple(steps)
+
+
+def password_step(user: PlannedUser) -> Step:
+    """Return the step that saves a user's new password, or asks for it. Asking changes nothing."""
+    if is_typed(user.sink):
+        says = f"ask for the new password of {user.name}"
+        return Step(action=UpAction.PROVIDE_PASSWORD, says=says, effect=Effect.WAIT, inputs=user.stored())
+    return Step(action=UpAction.PROVIDE_PASSWORD, says=user.kept, inputs=user.stored())
 
 
 def _new_hsm_steps(cluster: Cluster, target: UpTarget) -> list[tuple[Step, Step]]:

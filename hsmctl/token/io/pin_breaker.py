@@ -28,6 +28,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.documents import json_document
 from hsmctl.base.errors import Conflict, Denied, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.private_files import private_folder, set_aside, write_private
+from hsmctl.base.secret import Secret
 from hsmctl.base.text_format import instant
 from hsmctl.base.typed_json import StoredForm, read_member
 from hsmctl.token.login import Login, RefusedLogin
@@ -108,7 +109,7 @@ class FileBreaker:
                 self._store_refusal(attempt, replica, error.unknown_message)
                 raise
             self._accepted[attempt] = self._clock.monotonic()
-            self._note_accepted(attempt)
+            self._note_accepted(attempt, login.password)
             self.outdate_others(cluster_or_token, login)
 
     def refused_logins(self) -> tuple[RefusedLogin, ...]:
@@ -142,10 +143,14 @@ class FileBreaker:
             return datetime.fromtimestamp((self._folder / "locks" / attempt.accepted).stat().st_mtime, UTC)
         return None
 
-    def _note_accepted(self, attempt: _LoginIdentity) -> None:
+    def _note_accepted(self, attempt: _LoginIdentity, password: Secret) -> None:
+        """Note the time of a login. A typed password gets no fingerprint, against which guesses could be tested."""
         path = self._folder / "locks" / attempt.accepted
         now = self._clock.now().timestamp()
         with suppress(OSError):  # a full disk must not undo a login
+            if password.source is None and not password.is_generated:
+                path.unlink(missing_ok=True)  # earlier releases noted it
+                path = path.with_name(replace(attempt, fingerprint="typed").accepted)
             path.touch(0o600)
             os.utime(path, (now, now))
 
