@@ -31,7 +31,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.connection import Connection, Service
 from hsmctl.host.rules.cli_session_commands import NoSession
 from hsmctl.host.rules.user import Role, check_name
-from hsmctl.initialization.io.activation import CliActivation
+from hsmctl.initialization.io.activation import CliActivation, no_host_error
 from hsmctl.initialization.rules.activation_steps import (
     FIRST_ADMIN,
     AdminLogin,
@@ -175,7 +175,7 @@ class Activations(Service):
         hosts = self.use(UpHosts)
         name = hosts.activation_host_name(cluster)
         if name is None:
-            return error.hint
+            return no_host_error(cluster).hint
         check = hosts.activation_check(name, cluster)
         if not check.holds:
             return check.fix

@@ -44,7 +44,7 @@ class ExpectedClients(Service):
 
         If the host is known to serve another cluster, there is only a caution, which says how to list it for this
         cluster too. Otherwise the command is `client add`, which allows the host, provided that hsmctl can run programs
-        on it (`remote`). A caution is then added only if there are other clusters and nothing says which one the host
+        on it. A caution is then added only if there are other clusters and nothing says which one the host
         serves. An absent caution or command is an empty string.
         """
         section = ClusterSection(cluster.cluster_id)
@@ -58,7 +58,7 @@ class ExpectedClients(Service):
                 "",
             )
         command = ""
-        if any(entry.name == host and entry.remote for entry in self.connection.context_of(cluster).clients):
+        if any(entry.name == host and entry.has_login for entry in self.connection.context_of(cluster).clients):
             command = Command("client add", host, cluster=cluster.cluster_id)
         if not self.is_unassigned(cluster, host):
             return "", command

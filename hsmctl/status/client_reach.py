@@ -83,7 +83,7 @@ def reach_by_paths(
         worst_pairs[name] = min(client_pairs, key=_urgency)
         reached_counts[name] = len(cluster.hsms) - len(_hsms_with(client_pairs, NetVerdict.BLOCKED, NetVerdict.UNKNOWN))
         blocked_hsms[name] = _hsms_with(client_pairs, NetVerdict.BLOCKED)
-    cut_off_hosts = [entry.name for entry in entries if entry.remote and reached_counts.get(entry.name) == 0]
+    cut_off_hosts = [entry.name for entry in entries if entry.has_login and reached_counts.get(entry.name) == 0]
     return ClientReach(
         verdicts={name: _verdict(pair) for name, pair in worst_pairs.items()},
         causes={name: cause for name, pair in worst_pairs.items() if (cause := _deciding_finding(pair))},

@@ -246,7 +246,7 @@ class ClientsScreen(BaseScreen):
         row = self.hosts.current
         if row is None:
             self.warn("no host is selected")
-        elif not row.entry.remote:
+        elif not row.entry.has_login:
             self.warn(f"{row.name} has no SSH host to test from")
         elif not any(cluster.active_hsms for cluster in row.clusters):
             self.warn(f"{row.name} has no cluster with an ACTIVE HSM to test")

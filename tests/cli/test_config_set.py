@@ -51,6 +51,7 @@ def config(path, line):
         ("set user ''", "config unset user"),
         ("set user app:hunter2", "letters, digits"),
         ("set password hunter2", "never the password"),
+        ("set password env:HSM_PASSWORD", "command:printenv NAME"),
         ("set password my hunter2", "has no value"),
         ("set clients.app1.port 70000", "not a TCP port"),
         ("set clients.app1.hots two", "did you mean host?"),

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support import world
 from support.cluster.plan_world import opened
+from support.command_run import hsmctl
 from support.world import CLUSTER
 
 from hsmctl.app.plans import playbook_of
@@ -293,3 +294,22 @@ def test_a_context_with_one_admin_activates_without_options(tmp_path: Path) -> N
     assert "only one admin" in plan.warnings[0]
     list(connection.operations.apply(plan, playbook_of(connection, "cluster")))
     assert hsm.logins == ["admin"]
+
+
+@pytest.mark.parametrize(
+    ("words", "state", "says"),
+    [
+        (("activate", CLUSTER, "--sink", "prompt", "--second-sink", "prompt"), "initialized", "cluster activate now"),
+        (("up", CLUSTER), "initialized", "cluster activate now"),
+        (("up", CLUSTER), "uninitialized", "let somebody who has a host activate it"),
+        (("up", "billing"), "active", "let somebody who has a host activate it"),
+        (("up", CLUSTER), "active", ""),
+    ],
+)
+def test_without_a_client_host_the_activation_is_handed_over(tmp_path: Path, words, state: str, says: str) -> None:
+    outside = world.World(plane=world.FakePlane(replace(initialized(), state=ClusterState(state))))
+    outside.consoles.names = tuple
+    ran = hsmctl(outside, "cluster", *words, "--dry-run", folder=tmp_path)
+    assert ran.code == 5
+    assert says in ran.out + ran.err
+    assert ("somebody" in ran.out + ran.err) is bool(says)

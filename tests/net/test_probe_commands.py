@@ -122,6 +122,24 @@ def test_a_client_without_a_login_is_not_called_unknown(tmp_path: Path) -> None:
     assert "cannot test from batch: hsmctl has no login there" in ran.err
 
 
+@pytest.mark.parametrize("words", [(), ("--client", LOCAL), ("--client", LOCAL, "--local")])
+def test_the_client_local_is_probed_once_and_compared_with_its_source(tmp_path: Path, words) -> None:
+    world, _ = prepared_world("transit")
+    document = rows(world, tmp_path, *words, clients=(ClientEntry(name=LOCAL, source="eni-c"),))
+    assert document["data"]["says"] == "3 of 3 paths reachable, as the configuration predicts"
+
+
+def test_local_is_probed_beside_the_other_hosts(tmp_path: Path) -> None:
+    world, hosts = prepared_world("transit")
+    net(world, tmp_path, "probe", clients=(APP1, ClientEntry(name=LOCAL)))
+    assert {name for name, _, _ in hosts.asked} == {LOCAL, "app1"}
+
+
+def test_the_hint_for_an_unregistered_local_sets_no_host(tmp_path: Path) -> None:
+    world, _ = prepared_world("transit")
+    assert "clients.local.source" in net(world, tmp_path, "probe", "--client", LOCAL, clients=(APP1,)).err
+
+
 def test_static_verdict_and_probe_are_compared_and_contradictions_marked(tmp_path: Path) -> None:
     world, hosts = prepared_world("transit-zone")
     hosts.answers = {"hsm-1": ProbeAnswer.TIMED_OUT}

@@ -75,7 +75,7 @@ class TerminalDialog:
     "hosts",
     multiple=True,
     metavar="HOST[=SSH-NAME]",
-    help="Client host to log in to: its Name tag, instance or SSH name, local, or all; repeatable.",
+    help="Client host to log in to: its Name tag, instance or SSH name, local[=INSTANCE], or all; repeatable.",
 )
 @click.option(
     "--record-host",

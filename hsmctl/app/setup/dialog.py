@@ -19,6 +19,7 @@ ALL = "all"
 SKIP = "skip"
 YES = "yes"
 MOST_LISTED = 20
+_NONE = ("none", "no")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +63,8 @@ class SetupQuestion:
         typed = typed.strip() or self.default
         if self.is_yes_or_no:
             return YES if typed.lower() in ("y", YES) else ""
-        if typed.lower() == SKIP:
+        means_none = self.several and typed.lower() in _NONE and typed not in self.choices
+        if typed.lower() == SKIP or means_none:
             return ""
         meanings = {str(number): value for number, value in enumerate(self.choices, 1)}
         words = [typed]

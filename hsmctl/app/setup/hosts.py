@@ -22,19 +22,21 @@ from hsmctl.app.setup.dialog import ALL, MOST_LISTED, SetupQuestion
 from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Blank, Command, join_text
-from hsmctl.base.errors import Conflict, HsmctlError, Interrupted, UsageError, file_errors
+from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Unreachable, UsageError, file_errors
 from hsmctl.base.marks import Mark
 from hsmctl.base.private_files import atomic_writer
 from hsmctl.base.settings.hints import FILE, HOST, INSTANCE, NAME, config_set_in, set_client, settings_of
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.io.cluster_ca import CustomerCas, certificates_only, fingerprint, issuing_ca
+from hsmctl.host.io.own_address import own_address_towards
 from hsmctl.host.io.ssh_aliases import SshAliases, overlooked_config
 from hsmctl.host.rules.client_check import CLI, CLI_FOLDER
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import addressed_clusters, judge_serving
 from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.net.admitted_hosts import AdmittedHost, AdmittedHosts
+from hsmctl.net.rules.endpoint import parse_client
 
 _DESTINATION = re.compile(r"(?:([^\s-]\S*)@)?([0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:]*|\w[^\s@:]*)(?::([0-9]+))?")
 """Matches `[USER@]HOST[:PORT]`. Its groups are the user, an IPv6 address or a name, and the port."""
@@ -82,7 +84,8 @@ class HostSetup:
         2. Hosts get a login: those of --host (`answers.hosts`), or without that option those that the operator chooses
         for each cluster. `--host all` means every candidate that can get one.
 
-        3. For each cluster, the CA file that a working host trusts is copied, and key operations are checked.
+        3. The client `local` gets its `source`. For each cluster, the CA file that a working host trusts is copied, and
+        key operations are checked.
 
         4. Other instances are recorded without a login: those of --record-host (`answers.recorded_hosts`), or else
         those that the operator chooses. A name that matches no admitted instance is reported as an error.
@@ -117,6 +120,7 @@ class HostSetup:
         if not answers.hosts:
             for cluster in self._clusters:
                 self._offer_logins(cluster, candidates[cluster.cluster_id])
+        self._identify_this_machine([candidate for candidate in every_candidate if candidate.source])
         for cluster in self._clusters:
             self._finish_cluster(cluster)
         for text in answers.recorded_hosts:
@@ -207,6 +211,47 @@ class HostSetup:
             if all(were_added) and self.connected_host(cluster):
                 return
             question = replace(question, default="")
+
+    def _identify_this_machine(self, instances: Sequence[_Candidate]) -> None:
+        """Give the client `local` its `source`: that of `--host local=INSTANCE`, or else the operator's answer.
+
+        The proposed instance has the address from which this machine connects to the HSMs. It is taken if nobody can be
+        asked.
+        """
+        conversation = self._conversation
+        if not any(entry.name == LOCAL and not entry.source for entry in self._draft.context.clients):
+            return
+
+        def save(answer: str) -> None:
+            source = _parse_host(answer, instances).source or answer
+            try:
+                parse_client(source)
+            except ValueError:
+                raise UsageError(answer, "it is not an instance or an address", "give its instance ID") from None
+            self._draft.save({f"clients.{LOCAL}.source": source})
+            self._tell(Mark.REPORTED, f"This machine is recorded as {source}, for checks of its network path")
+
+        options = (text.partition("=") for text in conversation.answers.hosts)
+        answer = next((instance for name, _, instance in options if name == LOCAL and instance not in ("", LOCAL)), "")
+        proposal = self._instance_with_own_address(instances)
+        if not conversation.dialog.can_ask:
+            answer = answer or proposal
+        question = SetupQuestion(
+            text="Which instance is this machine?",
+            about="Its network path can be checked only if AWS knows it. You can also type its address.",
+            choices={instance.source: _instance_description(instance) for instance in instances},
+            default=proposal,
+        )
+        if not conversation.ask_until_accepted(question, save, answer):
+            says = "The network path of this machine is not checked, because its instance is not known"
+            conversation.omit(says, set_client(LOCAL, source=INSTANCE))
+
+    def _instance_with_own_address(self, instances: Sequence[_Candidate]) -> str:
+        """Return the `source` of the one instance whose address this machine uses towards the HSMs; else empty."""
+        hsm_addresses = [hsm.address for cluster in self._clusters for hsm in cluster.hsms if hsm.address]
+        own_addresses = set(map(own_address_towards, hsm_addresses))
+        sources = {instance.source for instance in instances if instance.address in own_addresses}
+        return sources.pop() if len(sources) == 1 else ""
 
     def _offer_to_record(self, cluster: Cluster, admitted: Sequence[_Candidate]) -> None:
         """Offer to make the remaining instances clients without a login, so that their network paths are checked.
@@ -339,6 +384,27 @@ class HostSetup:
         self._draft.try_out(settings)
         self._test_host(candidate.name)
         self._draft.save(settings)
+        self._offer_sudo(candidate.name)
+
+    def _offer_sudo(self, name: str) -> None:
+        """Offer the setting `sudo` for a host whose login cannot change the client's configuration.
+
+        The question is asked only for a context that allows changes; otherwise the setting is only named.
+        """
+        try:
+            state = self._connection.clients.inspect(name)
+        except (Conflict, Denied, Unreachable):  # checks do not need it
+            return
+        if not state.locked:
+            return
+        says = f"hsmctl cannot update the HSM addresses on {name}: {state.locked}"
+        question = SetupQuestion(text=f"Use sudo on {name}?", about=says, is_yes_or_no=True)
+        if not self._draft.context.read_only and self._conversation.ask(question):
+            self._draft.save({f"clients.{name}.sudo": "true"})
+            state = self._connection.clients.inspect(name)
+            says = f"sudo does not work on {name}: {state.locked}"
+        if state.locked:
+            self._tell(Mark.UNPROVEN, says, state.unlock)
 
     def _locate_installation(self, name: str) -> dict[str, str]:
         """Return the settings `cli` and `config_folder` for a host, except those with the default path."""
@@ -487,6 +553,10 @@ def _description(candidate: _Candidate) -> str:
     ssh = f"ssh {candidate.destination}" if candidate.destination else ""
     words = (candidate.source, candidate.address, candidate.login_obstacle or ssh)
     return "  ".join(word for word in words if word and word != candidate.name)
+
+
+def _instance_description(instance: _Candidate) -> str:
+    return "  ".join(word for word in (instance.name, instance.address) if word != instance.source)
 
 
 def _not_admitted(name: str) -> UsageError:

@@ -24,7 +24,7 @@ from hsmctl.base.secret_names import name_problem
 from hsmctl.base.settings import Context, ContextKind
 from hsmctl.base.settings.clusters import ID_PREFIX, PLACEHOLDER, is_template
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
-from hsmctl.base.settings.hints import HOST, config_set, set_client
+from hsmctl.base.settings.hints import add_login, config_set
 from hsmctl.base.settings.values import did_you_mean
 from hsmctl.base.text_format import shell_word
 
@@ -214,7 +214,7 @@ def _check_token(token: TokenEntry, hosts: Iterable[str]) -> Iterator[SettingPro
         yield SettingProblem(
             "host",
             f"no client is named {token.host!r}",
-            did_you_mean(token.host, hosts) or set_client(token.host, host=HOST),
+            did_you_mean(token.host, hosts) or add_login(token.host),
         )
     if not token.host:
         yield from _check_library(Path(token.module))

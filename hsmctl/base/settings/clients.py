@@ -14,7 +14,7 @@ from hsmctl.base.settings.tokens import has_only_tokens
 
 def client_host_names(context: Context) -> tuple[str, ...]:
     """Return the names of the clients on which hsmctl can run programs."""
-    return tuple(entry.name for entry in context.clients if entry.remote or entry.name == "local")
+    return tuple(entry.name for entry in context.clients if entry.has_login)
 
 
 def has_client_host(context: Context) -> bool:

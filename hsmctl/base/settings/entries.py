@@ -86,6 +86,11 @@ class ClientEntry:
         """Whether the client is another machine on which hsmctl can run programs."""
         return bool(self.host or self.exec)
 
+    @property
+    def has_login(self) -> bool:
+        """Whether hsmctl can run programs on the client: it is `remote`, or this machine."""
+        return self.remote or self.name == "local"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterEntry:

@@ -82,6 +82,13 @@ def set_client(name: str, /, **values: str) -> Command:
     return config_set(settings_of(f"clients.{name}", **values))
 
 
+def add_login(name: str) -> Command:
+    """Return the command that makes a name a client with a login. `local` is this machine, and takes no `host`."""
+    if name == "local":
+        return set_client(name, source=INSTANCE)
+    return set_client(name, host=HOST)
+
+
 def add_waiver(rule_id: str, about: str) -> Command:
     """Return the command that accepts a finding of an audit."""
     return config_set(

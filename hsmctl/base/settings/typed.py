@@ -183,6 +183,8 @@ def _parse_source(text: str) -> dict[str, object]:
         return {kind: [service, user]}
     if location.isdecimal() and kind == SourceKind.FD:
         return {kind: _parse_whole_number(location)}
+    if kind == "env":
+        raise ValueError("an environment variable is read by a command", "write 'command:printenv NAME'")
     raise ValueError("it takes the place of a password, never the password", f"write {SOURCE_FORMS}")
 
 

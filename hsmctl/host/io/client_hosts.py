@@ -19,7 +19,7 @@ from pathlib import Path
 from hsmctl.base.child_process import run_limited
 from hsmctl.base.errors import Conflict, NotFound, TimedOut, Unreachable, UsageError
 from hsmctl.base.progress import waiting_on
-from hsmctl.base.settings.hints import HOST, set_client
+from hsmctl.base.settings.hints import add_login
 from hsmctl.base.time_limit import deadline_for_answer, more_time, timed_out
 from hsmctl.host.client_host import CommandResult
 from hsmctl.host.io.exec_host import ExecHost
@@ -199,7 +199,7 @@ def _aws_env_command(profile: str | None, region: str | None) -> tuple[str, ...]
 def unknown_client(name: str, known_names: Iterable[str]) -> Conflict:
     """Return the error for a name that no client has."""
     why = f"the context has: {', '.join(known_names) or 'none'}"
-    return NotFound(f"no client {name}", why, "add it: " + set_client(name, host=HOST))
+    return NotFound(f"no client {name}", why, "add it: " + add_login(name))
 
 
 class LocalHost:

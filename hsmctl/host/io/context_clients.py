@@ -13,7 +13,6 @@ from hsmctl.host.client_host import ClientHost
 from hsmctl.host.io.client_hosts import HostConnections, unknown_client
 from hsmctl.host.io.host_files import HostFiles
 from hsmctl.host.io.terminal import Terminal
-from hsmctl.host.rules.probe import LOCAL
 
 
 class TerminalHost(ClientHost, Protocol):
@@ -41,7 +40,7 @@ class ContextClients:
 
     def __init__(self, hosts: HostConnections, entries: Sequence[ClientEntry], clock: Clock) -> None:
         self._hosts = hosts
-        self._entries = {entry.name: entry for entry in entries if entry.remote or entry.name == LOCAL}
+        self._entries = {entry.name: entry for entry in entries if entry.has_login}
         self._clock = clock
 
     def names(self) -> tuple[str, ...]:

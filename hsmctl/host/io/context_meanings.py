@@ -72,7 +72,7 @@ class ContextMeanings:
         """
         context = self.context_of(cluster) if self.context_of else self.context
         if key == "first client":
-            host_names = (client.name for client in context.clients if client.remote or client.name == LOCAL)
+            host_names = (client.name for client in context.clients if client.has_login)
             return self.client(next(host_names, ""))
         values = {
             "customer_ca": (context.customer_ca,),

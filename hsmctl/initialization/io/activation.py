@@ -10,11 +10,13 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict
 from hsmctl.base.secret import Secret
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.connection import Service
 from hsmctl.host.rules.user import Role
+from hsmctl.initialization.rules.up_steps import needs_activation, needs_signature
 from hsmctl.token.login import Login
 
 if TYPE_CHECKING:
@@ -66,9 +68,21 @@ class CliActivation(Service):
         """
         host_name = next(iter(self.connection.host_names(cluster)), None)
         if host_name is None:
-            raise Conflict(
-                "no client host",
-                "activation needs cloudhsm-cli on a host that can connect to the HSM",
-                ADD_CLIENT,
-            )
+            raise no_host_error(cluster)
         return host_name
+
+
+def no_host_error(cluster: Cluster | str) -> Conflict:
+    """Return the error for a context without a client host, with the way to hand the activation to somebody else."""
+    why = "activation needs cloudhsm-cli on a host that can connect to the HSM"
+    if isinstance(cluster, Cluster) and not needs_activation(cluster):
+        return Conflict("no client host", why, ADD_CLIENT)
+    if isinstance(cluster, str) or needs_signature(cluster):
+        steps = Command("help", "initialize step by step", cluster=None)
+        handover = "initialize the cluster here, and let somebody who has a host activate it: " + steps
+    else:
+        handover = (
+            "ask somebody who has a host to run cloudhsm-cli cluster activate now; "
+            "they need the CA's certificate and the HSM's address"
+        )
+    return Conflict("no client host", why, ADD_CLIENT + "; or " + handover)

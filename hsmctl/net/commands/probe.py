@@ -23,7 +23,7 @@ from hsmctl.base.evidence import Failed, Outcome
 from hsmctl.base.marks import Mark
 from hsmctl.base.scale import NagiosState
 from hsmctl.base.settings.clients import client_hint, client_host_names, has_client_host
-from hsmctl.base.settings.hints import ADD_CLIENT, HOST, set_client
+from hsmctl.base.settings.hints import ADD_CLIENT, HOST, add_login, set_client
 from hsmctl.base.text_format import instant, list_names, pluralize
 from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -366,11 +366,11 @@ def _select_clients(session: Session, typed_clients: Sequence[str], cluster_id: 
     """Return the names of the clients to probe from.
 
     These are the typed clients, and this machine if `local` is set. With neither, they are all clients of the cluster
-    that have a `host` or `exec` setting.
+    that have a login.
 
     Raises Conflict if a typed client is not registered or has no login, or if there is no client at all.
     """
-    registered_names = [entry.name for entry in session.connection.context_of(cluster_id).clients if entry.remote]
+    registered_names = client_host_names(session.connection.context_of(cluster_id))
     names = tuple(dict.fromkeys(typed_clients))
     for name in names:
         if name in _names_without_login(session, cluster_id):
@@ -380,11 +380,11 @@ def _select_clients(session: Session, typed_clients: Sequence[str], cluster_id: 
             raise NotFound(
                 f"no client {name}",
                 f"the context has {', '.join(registered_names) or 'none'}",
-                "add it: " + set_client(name, host=HOST),
+                "add it: " + add_login(name),
             )
     if local:
-        return (LOCAL, *names)
-    names = names or tuple(registered_names)
+        return tuple(dict.fromkeys((LOCAL, *names)))
+    names = names or registered_names
     if not names:
         why = "the context has none"
         if cluster_id:

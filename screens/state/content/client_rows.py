@@ -26,7 +26,6 @@ from hsmctl.base.text_format import join_first_names, pluralize
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.connection import Connection
 from hsmctl.host.rules.client_check import ClientAspect, ClientFinding, ClientState
-from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.net.expected_clients import ExpectedClients
 from hsmctl.net.rules.finding import NetVerdict
@@ -93,7 +92,7 @@ class ClientRow(NamedTuple):
     @property
     def is_readable(self) -> bool:
         """Whether hsmctl can run programs on the host, remotely or because it is this machine."""
-        return self.entry.remote or self.entry.name == LOCAL
+        return self.entry.has_login
 
     @property
     def reading(self) -> HostReading | None:

@@ -402,7 +402,7 @@ class NetScreen(ClusterBaseScreen):
         """Read the network again, check the cluster, and try to reach the HSMs from every client host."""
         self.read()
         checking = self.hsmctl_app.check_without_prompt(self.cluster)
-        if any(entry.remote for entry in self.session.connection.context_of(self.cluster).clients):
+        if any(entry.has_login for entry in self.session.connection.context_of(self.cluster).clients):
             self._repeat_overruled_probe(self.probe(), checking)
         else:
             self.warn("this context has no client host to test from")
@@ -458,9 +458,8 @@ class NetScreen(ClusterBaseScreen):
         connection = self.session.connection
         cluster = self.cluster
         entries = connection.context_of(cluster).clients
-        clients = [entry.name for entry in entries if entry.remote]
-        # A client is `remote` if it is another machine on which hsmctl can run programs.
-        if untested := [entry.name for entry in entries if not entry.remote]:
+        clients = [entry.name for entry in entries if entry.has_login]
+        if untested := [entry.name for entry in entries if not entry.has_login]:
             self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
         answers: Answers = {}
         self._reachability = replace(self._reachability, answers=answers)
