@@ -267,13 +267,13 @@ class MutualTls(AdminPlans):
         Only a logged-in crypto user can read the enforcement, so `evidence.enforcement` is empty if that did not
         succeed.
         """
-        evidence = self.use(EvidenceChecks).policies(cluster, may_prompt=False)
+        evidence = self.use(EvidenceChecks).policies(cluster)
         if evidence.enforcement == MtlsEnforcement.NONE:
             return ()
         effect = "without a trust anchor nobody could connect, not even an admin"
         release = Command("mtls release", cluster=cluster.cluster_id)
         login = self.connection.logins.find(cluster)
-        if not evidence.enforcement and login.user and login.is_stored:
+        if not evidence.enforcement and login.user and self.connection.logins.has_password(cluster):
             level = list(evidence.failures)[-1]
             what = "cannot check that the only trust anchor is not needed"
             raise Unreachable(what, evidence.failures[level], evidence.hints[level])

@@ -71,7 +71,7 @@ class MtlsPolicies(Service):
 
     def is_enforced(self, cluster: Cluster) -> bool | None:
         """Return whether mTLS is enforced, read with a crypto user's stored password; None if that fails."""
-        read = partial(self.use(EvidenceChecks).policies, cluster, may_prompt=False)
+        read = partial(self.use(EvidenceChecks).policies, cluster)
         level = self.account.read_once(("mTLS enforcement", cluster.cluster_id), read).enforcement
         if level not in tuple(MtlsEnforcement):
             return None

@@ -13,7 +13,6 @@ from collections.abc import Collection, Sequence
 from hsmctl.access.client_checks import ClientChecks
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
-from hsmctl.base.secret import is_stored
 from hsmctl.base.time_limit import end_of_limit, seconds_left
 from hsmctl.change.rules.plan import Plan
 from hsmctl.connection import Service
@@ -49,8 +48,7 @@ class Rechecks(Service):
     def after(self, plan: Plan) -> None:
         """Recheck the open problems that this finished plan may have repaired.
 
-        A `key` plan causes a recheck only if it names a key that has a problem. A `sync` plan, a repair, has already
-        logged in as the crypto user, so its recheck may log in even if that password is not stored.
+        A `key` plan causes a recheck only if it names a key that has a problem.
         """
         if plan.noun not in _REPAIRABLE_TOPICS:
             return
@@ -61,9 +59,9 @@ class Rechecks(Service):
             return
         for cluster_id in cluster_ids:
             if plan.noun != "key" or _names_key_with_problem(plan, self._open_findings(cluster_id)):
-                self.check(cluster_id, _REPAIRABLE_TOPICS[plan.noun], logged_in=plan.noun == "sync")
+                self.check(cluster_id, _REPAIRABLE_TOPICS[plan.noun])
 
-    def check(self, cluster_id: str, topics: Collection[Topic], *, logged_in: bool = False) -> None:
+    def check(self, cluster_id: str, topics: Collection[Topic]) -> None:
         """Check again those of the topics that have an open problem.
 
         Client hosts and failed network probes are checked on their own. `Topic.CHECK` means that a sync check could not
@@ -72,16 +70,13 @@ class Rechecks(Service):
         Otherwise, problems of users, policies, keys, logins and mTLS enforcement get a check of the evidence. Its
         `levels` are its sources: AWS's API, a client host, and a crypto user's login. The login is left out unless a
         topic needs it and no prompt is necessary.
-
-        Args:
-            logged_in: Whether the crypto user's password was typed already.
         """
         findings = [finding for finding in self._open_findings(cluster_id) if finding.subject.topic in topics]
         to_check = {finding.subject.topic for finding in findings}
         if not to_check:
             return
         try:
-            may_log_in = self._may_log_in(cluster_id, logged_in=logged_in)
+            may_log_in = self._may_log_in(cluster_id)
             cluster = self.connection.account.cluster(cluster_id)
             self._check_clients(cluster, findings)
             if Topic.PROBE in to_check:
@@ -93,8 +88,7 @@ class Rechecks(Service):
             elif to_check & {Topic.USERS, Topic.POLICIES, *_TOPICS_NEEDING_LOGIN}:
                 if not (may_log_in and to_check & _TOPICS_NEEDING_LOGIN):
                     levels -= {EvidenceLevel.LOGIN}
-                # `may_prompt` admits a password that was typed earlier. If one is still missing, LOGIN was removed.
-                self.use(EvidenceChecks).check(cluster, levels, deadline=deadline, may_prompt=True)
+                self.use(EvidenceChecks).check(cluster, levels, deadline=deadline)
         except HsmctlError as error:
             _logger.warning("could not recheck the known problems of %s: %s", cluster_id, error)
 
@@ -106,12 +100,10 @@ class Rechecks(Service):
             return ()
         return self.context.clusters or [cluster.cluster_id for cluster in self.connection.account.clusters()]
 
-    def _may_log_in(self, cluster_id: str, *, logged_in: bool) -> bool:
+    def _may_log_in(self, cluster_id: str) -> bool:
         """Return whether every crypto user of a check can log in without a prompt."""
         context = self.connection.context_of(cluster_id)
-        if not logged_in and not is_stored(context.password):
-            return False
-        return all(is_stored(context.passwords.get(user.lower())) for user in context.crypto_users)
+        return all(self.connection.logins.has_password(cluster_id, user) for user in context.checked_users)
 
     def _open_findings(self, cluster_id: str) -> list[StoredFinding]:
         memory = recall_if_readable(self.connection.history, cluster_id, self.clock.now())

@@ -207,6 +207,14 @@ def with_guards(connection: Connection, plan: Plan, waivers: Waivers) -> Plan:
     return replace(plan, made_at=connection.clock.now())  # a long listing must not use up the time to confirm it
 
 
+def ask_to_resume(connection: Connection, operation: Operation) -> None:
+    """Ask again for the passwords that the remaining deletions of an open operation need."""
+    if any(record.step.action == "delete-hsm" for record in operation.left):
+        from hsmctl.sync.removing.removal_check import RemovalCheck
+
+        connection.use(RemovalCheck).ask_to_resume(operation)
+
+
 def plan_repair(connection: Connection, cluster: Cluster, hsm: str, waivers: Waivers, wait: timedelta | None) -> Plan:
     """Plan the replacement of a faulty HSM, with the check that no client needs it."""
     from hsmctl.access.reach_check import ReachCheck

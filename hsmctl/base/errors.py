@@ -76,6 +76,10 @@ class NoAwsLocation(UsageError):
     """Neither a context nor the environment names a region, or an endpoint that can be AWS."""
 
 
+class NothingTyped(UsageError):
+    """The operator left a prompt empty, or cancelled its window."""
+
+
 class Interrupted(UsageError):
     """The user pressed Ctrl-C at a prompt, so what needed the answer was not done."""
 

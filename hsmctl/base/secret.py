@@ -102,7 +102,7 @@ class PromptKind(StrEnum):
 class Prompt(str):
     """The text of a prompt for a secret, with fields that say what it asks for."""
 
-    __slots__ = ("again", "cluster", "kind", "owner")
+    __slots__ = ("again", "cluster", "if_declined", "kind", "owner")
     kind: PromptKind
     owner: str
     """The user, file or MFA device to which the secret belongs."""
@@ -110,8 +110,12 @@ class Prompt(str):
     """Whether this is the second prompt for the same secret, which catches typing errors."""
     cluster: str
     """The cluster that the text names, if any."""
+    if_declined: str
+    """What happens without the secret; empty if the work cannot go on then."""
 
-    def __new__(cls, kind: PromptKind, owner: str, *, again: bool = False, cluster: str = "") -> Self:
+    def __new__(
+        cls, kind: PromptKind, owner: str, *, again: bool = False, cluster: str = "", if_declined: str = ""
+    ) -> Self:
         """Build a prompt such as "new password of ann, again"; `cluster` is named in the text."""
         whose = f"{owner} on {cluster}" if cluster else owner
         prompt = super().__new__(cls, f"{kind} of {whose}{', again' if again else ''}")
@@ -119,6 +123,7 @@ class Prompt(str):
         prompt.owner = owner
         prompt.again = again
         prompt.cluster = cluster
+        prompt.if_declined = if_declined
         return prompt
 
     def for_confirmation(self) -> Prompt:

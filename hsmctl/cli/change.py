@@ -20,6 +20,7 @@ from typing import TypeVar, assert_never
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, ExitCode, HsmctlError, UsageError
 from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
@@ -178,7 +179,8 @@ def run_change(
     begin_change(session, options, reads_ahead=reads_ahead)
     connection = session.connection
     began = connection.clock.now()
-    plan = make()
+    with asking(planning_occasions(session, options)):
+        plan = make()
     if isinstance(plan, Fulfilled):
         return _show_fulfilled(session, options, plan)
     if session.hand_over is not None:
@@ -238,7 +240,18 @@ def _show_fulfilled(session: Session, options: ChangeOptions, fulfilled: Fulfill
 
 def can_ask(options: ChangeOptions) -> bool:
     """Return whether a person is there to answer, who has not confirmed the change already."""
-    return options.confirm is None and sys.stdin.isatty() and sys.stderr.isatty()
+    return options.confirm is None and _is_at_terminal()
+
+
+def planning_occasions(session: Session, options: ChangeOptions) -> Asking:
+    """Return for which passwords a plan may ask. A script can have a terminal, so its routine job asks for none."""
+    if session.hand_over is not None or (can_ask(options) and not options.dry_run):
+        return Asking.DELETION | Asking.MISSED_KEY
+    return Asking.MISSED_KEY if _is_at_terminal() else Asking.NOTHING
+
+
+def _is_at_terminal() -> bool:
+    return sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def _say_plan(session: Session, plan: Plan) -> None:

@@ -13,7 +13,7 @@ import threading
 import warnings
 
 from hsmctl.base.alarm import alarm_paused
-from hsmctl.base.errors import Denied, Interrupted, UsageError
+from hsmctl.base.errors import Denied, Interrupted, NothingTyped, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.cli.progress_line import LINE
 
@@ -33,7 +33,7 @@ def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
         raise UsageError(prompt, "cannot prompt without a terminal", hint)
     typed = _read_without_echo(prompt)
     if not typed:
-        raise UsageError(prompt, "nothing was typed", "try again")
+        raise NothingTyped(prompt, "nothing was typed", "try again")
     if not typed.isprintable():
         raise UsageError(prompt, "a control character was typed, so it was not used", "try again")
     return Secret(typed)
@@ -60,12 +60,16 @@ def ask_mfa_code(prompt: str) -> Secret:
 
 
 def _read_without_echo(prompt: str) -> str:
-    """Prompt and read one line without echo; return an empty text at the end of the input."""
+    """Prompt and read one line without echo; return an empty text at the end of the input.
+
+    If standard error is redirected, the prompt goes to the terminal itself, where the operator sees it.
+    """
     from getpass import getpass
 
+    is_redirected = sys.stdin.isatty() and not sys.stderr.isatty()
     try:
         with alarm_paused(), LINE.hidden():
-            return getpass(f"{prompt}: ", sys.stderr)
+            return getpass(f"{prompt}: ", None if is_redirected else sys.stderr)
     except EOFError:
         return ""
     except KeyboardInterrupt:

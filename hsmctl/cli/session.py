@@ -356,6 +356,8 @@ class Session:
         file = self._option_text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
             return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
+        if prompt.if_declined:
+            self.out.say(f"Press Enter to skip {prompt.owner}; {prompt.if_declined}.")
         hint = self._hint_without_terminal(prompt)
         if prompt.kind is PromptKind.PASSWORD and prompt.owner == self.default_admin:
             hint += ", or log in as another admin with --admin NAME"

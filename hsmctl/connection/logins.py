@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from hsmctl.base.errors import HsmctlError, Interrupted, UsageError
+from hsmctl.base.asking import Asking, is_asking
+from hsmctl.base.errors import HsmctlError, Interrupted, NothingTyped, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind, is_stored
 from hsmctl.base.secret_rounds import RecentSecrets, new_round
 from hsmctl.base.settings import Context
@@ -57,6 +59,9 @@ class Logins:
         self._passwords = SecretCache()
         self._answers = SecretCache()
         """The secrets of the change that is being planned or applied."""
+        self._deletion_passwords: dict[tuple[str, str], Secret | None] = {}
+        """By cluster id and user, the typed passwords that the change's deletions list keys with. None stands for one
+        that is stored or was declined."""
         self.asking_clusters: set[str] = set()
         """The clusters whose checks have read a source that may ask the operator; "" stands for other tokens."""
         self.fixed_login: Login | None = None
@@ -86,7 +91,9 @@ class Logins:
             cluster = target
         setting = self.find(target, user)
         prompt = Prompt(PromptKind.PASSWORD, setting.prompt_name)
-        password = self.secret(setting.source or Source(SourceKind.PROMPT), prompt, cluster)
+        password = None if setting.is_stored else self._deletion_passwords.get(_user_key(cluster, setting.user))
+        if password is None:
+            password = self.secret(setting.source or Source(SourceKind.PROMPT), prompt, cluster)
         if setting.source and setting.source.may_ask:
             self.asking_clusters.add(id_of(cluster or ""))
         if setting.user:
@@ -135,6 +142,61 @@ class Logins:
         if self.find(cluster_id, checking_user).is_named:
             names = (checking_user, *names)
         return tuple(dict.fromkeys(map(str.lower, names)))
+
+    def has_password(self, target: Replica | Cluster | str, user: str = "") -> bool:
+        """Return whether the password of the login that `find` chooses is stored, or was typed already.
+
+        A typed one that was refused no longer counts, unless a deletion holds it: that must fail as with a stored one.
+        """
+        setting = self.find(target, user)
+        if setting.is_stored:
+            return True
+        cluster_id = target if isinstance(target, str) else target.cluster_id
+        key = _user_key(cluster_id, setting.user)
+        if key in self._deletion_passwords:
+            return self._deletion_passwords[key] is not None
+        source = _prompt_source_for(cluster_id) if cluster_id else Source(SourceKind.PROMPT)
+        password = self._passwords.find(source, Prompt(PromptKind.PASSWORD, setting.prompt_name))
+        return password is not None and not password.was_refused
+
+    def can_get_password(self, cluster_id: str, user: str) -> bool:
+        """Return whether a crypto user's password is at hand, or the running work may ask for it."""
+        return self.has_password(cluster_id, user) or user.lower() in self.users_to_ask(cluster_id)
+
+    def users_to_ask(self, cluster_id: str) -> tuple[str, ...]:
+        """Return the users, in lower case, whose passwords the running check asks for unless they are at hand."""
+        if not is_asking(Asking.CHECK | Asking.KEYS):
+            return ()
+        names = [*self.named_users(cluster_id)]
+        if is_asking(Asking.KEYS):
+            context = self._connection.context_of(cluster_id)
+            excused_names = {name.lower() for name in context.excused_users}
+            typed_names = [name for name, source in context.passwords.items() if not is_stored(source)]
+            names = [context.user.lower(), *names, *(name for name in typed_names if name not in excused_names)]
+        return tuple(dict.fromkeys(filter(None, names)))
+
+    def hold_for_deletion(self, cluster_id: str, user: str) -> None:
+        """Keep a crypto user's password until the change ends, and ask if it is not at hand. An empty entry declines.
+
+        Raises UsageError if what was typed cannot be a password.
+        """
+        key = _user_key(cluster_id, user)
+        if key in self._deletion_passwords:
+            return
+        setting = self.find(cluster_id, user)
+        password = None
+        if not self.has_password(cluster_id, user):
+            prompt = Prompt(PromptKind.PASSWORD, setting.prompt_name, if_declined="that user's keys are only counted")
+            with suppress(NothingTyped):
+                password = self._read(SecretCache(), Source(SourceKind.PROMPT), prompt, cluster_id)
+                _refuse_whole_pin(setting.user, password)
+        elif not setting.is_stored:
+            password = self.get(cluster_id, user).password
+        self._deletion_passwords[key] = password
+
+    def deletion_users(self, cluster_id: str) -> list[str]:
+        """Return the users for whom `hold_for_deletion` has an answer."""
+        return [user for held_cluster_id, user in tuple(self._deletion_passwords) if held_cluster_id == cluster_id]
 
     def secret(self, source: Source, prompt: Prompt, cluster: Cluster | str | None) -> Secret:
         """Return a secret from its source. One that must be typed is asked for once for each cluster."""
@@ -191,6 +253,9 @@ class Logins:
     def forget_refused(self) -> None:
         """Drop the typed passwords that could not be used, so that they are asked for again."""
         self._passwords.forget_refused()
+        for key, password in tuple(self._deletion_passwords.items()):
+            if password is not None and password.was_refused:
+                self._deletion_passwords.pop(key, None)
 
     def forget_stored(self) -> None:
         """Read every stored secret again, because a store was written."""
@@ -204,10 +269,12 @@ class Logins:
     def forget_answers(self) -> None:
         """Drop the secrets of a change, which has ended."""
         self._answers.forget()
+        self._deletion_passwords.clear()
 
     def detach_answers(self) -> None:
         """Keep the secrets of this change apart, so that the end of another change does not drop them."""
         self._answers = self._answers.copy()
+        self._deletion_passwords = dict(self._deletion_passwords)
 
     def discard(self, secrets: Collection[Secret]) -> None:
         """Drop exactly these typed secrets."""
@@ -304,7 +371,7 @@ class Logins:
         other_clusters = self._connection.known_cluster_ids() - {cluster_id}
         if not other_clusters and not differs_by_cluster(self._connection.context):
             return prompt
-        return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id)
+        return Prompt(prompt.kind, prompt.owner, again=prompt.again, cluster=cluster_id, if_declined=prompt.if_declined)
 
     def _read_from_aws(self, source: Source, prompt: Prompt) -> Secret:
         """Read a secret in AWS. It is refused if it names another user than the prompt does."""
@@ -320,6 +387,10 @@ def id_of(cluster: Cluster | str) -> str:
     if isinstance(cluster, str):
         return cluster
     return cluster.cluster_id
+
+
+def _user_key(cluster: Cluster | str | None, user: str) -> tuple[str, str]:
+    return id_of(cluster or ""), user.lower()
 
 
 def _prompt_source_for(cluster: str) -> Source:

@@ -20,6 +20,7 @@ from hsmctl.access.recheck import Rechecks
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, ExitCode, LoginBlocked, Partial, PinRefused, Unreachable
 from hsmctl.base.output_files import write_output
@@ -337,7 +338,8 @@ class UpSteps(Service):
         if not lists_keys:
             levels = frozenset({EvidenceLevel.HOST})
         absent = self._absent_users(cluster, host)
-        report = self.use(SyncChecks).check_cluster(cluster, levels, host, absent_users=absent)
+        with asking(Asking.CHECK):
+            report = self.use(SyncChecks).check_cluster(cluster, levels, host, absent_users=absent)
         check_results: dict[str, str] = {"sync_check": report.verdict}
         if absent:
             check_results[USERS_ABSENT] = absent_users_warning(self.connection.context_of(cluster), cluster, absent)

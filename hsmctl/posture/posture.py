@@ -451,7 +451,7 @@ class PostureChecks(Service):
             why = "no token of the context belongs to it"
             raise Conflict(f"keys of {cluster.cluster_id}", why, set_token_cluster())
         seconds = _SHARE_FOR_KEYS * (deadline - self.clock.monotonic())
-        all_keys = self.use(AllKeyListings).list(replicas, seconds=seconds, may_prompt=False)
+        all_keys = self.use(AllKeyListings).list(replicas, seconds=seconds)
         return self.use(KeyLinter).judge(all_keys, replicas, LintOptions())
 
 

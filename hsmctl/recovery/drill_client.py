@@ -15,6 +15,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable
 from hsmctl.base.fanout import run_within
@@ -157,7 +158,8 @@ class DrillReader(Service):
         """
         users = console.users()
         listings = self.use(KeyListings)
-        logins = listings.logins(manifest.cluster_id, users, may_prompt=True, only=manifest.listed_by)
+        with asking(Asking.CHECK):
+            logins = listings.logins(manifest.cluster_id, users, only=manifest.listed_by)
         listing = listings.list_on_console(console, logins)
         reasons = {other.user: other.why for other in listing.unlisted}
         unread = {

@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied
 from hsmctl.base.settings.hints import ADD_CRYPTO_USER
@@ -59,10 +60,10 @@ class Manifests(Service):
         Args:
             copy: A further file to write the manifest to; None for none.
         """
-        self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
-        report = self.use(EvidenceChecks).check(
-            cluster, frozenset(EvidenceLevel), host, self.clock.monotonic() + seconds, may_prompt=True
-        )
+        with asking(Asking.CHECK):
+            self.use(KeyListings).ask_passwords(cluster.cluster_id)  # a prompt comes before the time limit starts
+            deadline = self.clock.monotonic() + seconds
+            report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), host, deadline)
         scope = _require_healthy(report)
         manifest = _build_manifest(report.evidence, scope, self.clock.now())
         signed = SignedManifest.of(manifest, key)

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, is_asking
 from hsmctl.base.evidence import Failed, Ok, Outcome
-from hsmctl.base.secret import is_stored
 from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Service
@@ -38,7 +38,7 @@ _KEY_TIME_SHARE = 0.9
 class WhatIfs(Service):
     """Collects the facts for `cluster what-if`. It changes nothing and uses no key."""
 
-    def facts(self, cluster: Cluster, seconds: float, *, via: str | None = None, may_prompt: bool = False) -> LossFacts:
+    def facts(self, cluster: Cluster, seconds: float, *, via: str | None = None) -> LossFacts:
         """Read all facts in parallel; a read that fails or times out is kept as an error.
 
         Each `reads.start` begins a read in the background, and returns a function that waits for its outcome, `Ok` or
@@ -48,14 +48,11 @@ class WhatIfs(Service):
             via: How to learn which HSMs have which keys. `control` uses only AWS's key counts. `login` demands that a
                 crypto user lists the keys, and counts are then not accepted instead. None uses the best that is
                 available.
-            may_prompt: Whether passwords that are not stored may be asked for.
         """
-        if may_prompt and via != "control":
+        if via != "control":
             self.use(KeyListings).ask_passwords(cluster.cluster_id)
         reads = TimedReads(self.clock, seconds)
-        wait_for_keys = reads.start(
-            "the keys", lambda: self._read_keys(cluster, _KEY_TIME_SHARE * seconds, via, may_prompt=may_prompt)
-        )
+        wait_for_keys = reads.start("the keys", lambda: self._read_keys(cluster, _KEY_TIME_SHARE * seconds, via))
         wait_for_unhealthy = reads.start("CloudWatch", lambda: self._read_unhealthy_hsms(cluster))
         wait_for_backups = reads.start("CloudHSM", lambda: self.use(Backups).usable_backups(cluster.cluster_id))
         wait_for_stores = reads.start("KMS", self.connection.key_stores.all)
@@ -109,7 +106,7 @@ class WhatIfs(Service):
         zones = {zone: hsm.zone for hsm in cluster.hsms if (zone := _zone_id(locate_hsm(snapshot, hsm, 4)))}
         return {name: _locate_one_client(client, snapshot, zones, pairs) for name, client in clients.items()}
 
-    def _read_keys(self, cluster: Cluster, seconds: float, via: str | None, *, may_prompt: bool) -> KeyFacts:
+    def _read_keys(self, cluster: Cluster, seconds: float, via: str | None) -> KeyFacts:
         """Read which HSMs have which keys.
 
         In the lab each HSM can be opened as a token (`hsms_are_tokens`). Without `via`, the key list of each HSM is
@@ -121,7 +118,8 @@ class WhatIfs(Service):
         connection = self.connection
         deadline = self.clock.monotonic() + seconds
         context = connection.context_of(cluster)
-        if via is None and context.conveniences.hsms_are_tokens and (may_prompt or is_stored(context.password)):
+        may_log_in = is_asking(Asking.CHECK) or connection.logins.has_password(cluster)
+        if via is None and context.conveniences.hsms_are_tokens and may_log_in:
             readings = tuple(self.use(ReplicaChecks).readings(connection.replicas.of_cluster(cluster), seconds=seconds))
             inventories = inventories_of(readings)
             if all((inventory.total or 0) <= len(inventory.keys) for inventory in inventories):
@@ -129,9 +127,7 @@ class WhatIfs(Service):
         levels = {EvidenceLevel.CONTROL}
         if via != "control" and (connection.logins.named_users(cluster.cluster_id) or context.passwords):
             levels = set(EvidenceLevel)
-        return (
-            self.use(EvidenceChecks).check(cluster, frozenset(levels), None, deadline, may_prompt=may_prompt).evidence
-        )
+        return self.use(EvidenceChecks).check(cluster, frozenset(levels), None, deadline).evidence
 
 
 def _locate_one_client(

@@ -52,15 +52,13 @@ class EveryCheck(Service):
     """Runs every check of the health of the clusters of one region, and makes one list of their problems."""
 
     def ask_passwords(self, options: StatusOptions) -> None:
-        """Ask for the passwords that are not stored, before threads start."""
+        """Ask for the passwords that the checks need, before threads start."""
         with suppress(Conflict, Denied, Unreachable):  # `read_statuses` reports why the clusters cannot be listed
             for cluster in filter(_serves_clients, self.use(StatusChecks).clusters(options)):
                 if self._can_list_keys(cluster):
                     self.use(KeyListings).ask_passwords(cluster.cluster_id)
 
-    def read_statuses(
-        self, options: StatusOptions, check_clients: CheckClients, *, may_prompt: bool = False
-    ) -> tuple[ClusterStatus, ...]:
+    def read_statuses(self, options: StatusOptions, check_clients: CheckClients) -> tuple[ClusterStatus, ...]:
         """Return the status of every cluster, worst first. A check that fails or is late loses only its own result.
 
         The plain status is read first, without its optional query of a client host (`host=False`). The two checks then
@@ -68,10 +66,6 @@ class EveryCheck(Service):
         status.
 
         Raises HsmctlError if the clusters could not be listed; see `StatusChecks.read_statuses`.
-
-        Args:
-            may_prompt: Whether the sync check may ask for passwords. Otherwise only the crypto users with a stored
-                password list their keys.
         """
         deadline = self.clock.monotonic() + options.seconds
         status_checks = self.use(StatusChecks)
@@ -83,9 +77,7 @@ class EveryCheck(Service):
         for cluster in clusters:
             checks[_CheckName("client", cluster.cluster_id)] = partial(check_clients, self.connection, cluster, seconds)
             if self._can_list_keys(cluster):
-                checks[_CheckName("sync", cluster.cluster_id)] = partial(
-                    self._check_keys, cluster, until, may_prompt=may_prompt
-                )
+                checks[_CheckName("sync", cluster.cluster_id)] = partial(self._check_keys, cluster, until)
         _ = self.connection.history, self.connection.console  # made now, so that all threads use the same
         outcomes = dict(fan_out(list(checks), lambda check: checks[check](), clock=self.clock, deadline=deadline))
 
@@ -106,10 +98,10 @@ class EveryCheck(Service):
         """Return whether the settings have a client host or a token through which to log in to the HSMs."""
         return EvidenceLevel.LOGIN in default_levels(self.connection.context_of(cluster))
 
-    def _check_keys(self, cluster: Cluster, until: float, *, may_prompt: bool) -> CoverageReport:
+    def _check_keys(self, cluster: Cluster, until: float) -> CoverageReport:
         """Run the sync check with every level of evidence: AWS's API, a client host, and a crypto user's login."""
         levels = frozenset(EvidenceLevel)
-        return self.use(SyncChecks).check_cluster(cluster, levels, deadline=until, may_prompt=may_prompt)
+        return self.use(SyncChecks).check_cluster(cluster, levels, deadline=until)
 
 
 def _serves_clients(cluster: Cluster) -> bool:

@@ -21,7 +21,8 @@ from textual.worker import WorkerError
 
 from hsmctl.access.proof_result import LOGIN_WORKS, PASSWORD_TEST
 from hsmctl.app.plan_secrets import PlanSecrets, RefusedAnswer, SecretQuestion
-from hsmctl.app.plans import client_choice, playbook_of, with_warnings
+from hsmctl.app.plans import ask_to_resume, client_choice, playbook_of, with_warnings
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import clip_long_words
@@ -87,6 +88,7 @@ def run_covered(
         except HsmctlError as error:
             screen.warn(error_text(error))
         finally:
+            screen.session.connection.logins.forget_answers()  # a change that has started has its own copy
             window.leave()
 
     screen.run_worker(run, group="plan", description="")  # type: ignore[arg-type]
@@ -318,6 +320,9 @@ class _Review:
         from hsmctl.screens.frame.plan_fixes import plan_fixes
 
         connection = self._session.connection
+        connection.logins.forget_refused()
+        with asking(Asking.DELETION | Asking.MISSED_KEY):
+            await call(partial(ask_to_resume, connection, operation))
         self.secrets = await call(partial(PlanSecrets, connection, operation))
         plan = await call(partial(connection.operations.review, operation, self.secrets.playbook))
         return PlanOffer(

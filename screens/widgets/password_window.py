@@ -17,7 +17,7 @@ from textual.widgets import Input, Static
 from textual.worker import active_worker
 
 from hsmctl.aws.mfa_codes import SignInNotAsked
-from hsmctl.base.errors import Denied, UsageError
+from hsmctl.base.errors import Denied, NothingTyped, UsageError
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.host.rules.user import check_password
@@ -55,6 +55,8 @@ class PasswordWindow(Window[Secret | None]):
         elif prompt.kind is PromptKind.MFA_CODE:
             self._title = f"MFA code of {prompt.owner.rpartition('/')[2]}"
             note = f"Type the 6 digits of {prompt.owner}. The role's credentials are shared with the AWS CLI."
+        elif prompt.if_declined:
+            note = f"It is not shown and not saved. Without it, {prompt.if_declined}."
         else:
             note = "It is not shown and not saved."
         self._note = Static(content([((note, TextRole.MUTED),)]))
@@ -150,7 +152,7 @@ def password_asker(app: App[Any], after_mfa_code: Callable[[], object] = lambda:
                 raise Denied("not signed in to AWS", "the profile needs an MFA code", "press r to enter it")
             app.call_from_thread(after_mfa_code)  # readings may have timed out while the window was open
         if password is None:
-            raise UsageError(prompt, "no password was entered", "try again")
+            raise NothingTyped(prompt, "no password was entered", "try again")
         if prompt.kind is PromptKind.NEW_PASSWORD:
             repeated[prompt.for_confirmation()] = password
         return password

@@ -9,7 +9,8 @@ from datetime import datetime
 import click
 
 from hsmctl.app.left_behind import LeftBehind, left_behind_lines
-from hsmctl.app.plans import leaves_behind, playbook_of
+from hsmctl.app.plans import ask_to_resume, leaves_behind, playbook_of
+from hsmctl.base.asking import asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
@@ -28,6 +29,7 @@ from hsmctl.cli.change import (
     change_result,
     changes,
     confirm,
+    planning_occasions,
     run_with_progress,
     settle_settings,
 )
@@ -148,6 +150,8 @@ def resume(session: Session, operation: str, options: ChangeOptions, **overrides
     playbook = playbook_of(connection, open_operation.plan.noun)
     session.out.risk = playbook.risk(open_operation)
     reasons = {f"--{name.replace('_', '-')}": reason for name, reason in overrides.items() if reason}
+    with asking(planning_occasions(session, options)):
+        ask_to_resume(connection, open_operation)
     plan = connection.operations.review(open_operation, playbook).with_waivers(reasons)
     checks = tuple(with_resuming_advice(check, open_operation.operation_id) for check in plan.preconditions)
     plan = replace(plan, preconditions=checks)

@@ -16,6 +16,7 @@ from hsmctl.app.setup.draft import Draft, Omission, SetupInterview, title
 from hsmctl.app.setup.hosts import HostSetup
 from hsmctl.app.setup.users import UserSetup
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode, HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
@@ -191,7 +192,8 @@ class Setup:
         if users:
             level = EvidenceLevel.LOGIN
             _limit_to_users(connection, cluster, users)
-            connection.use(KeyListings).ask_passwords(cluster.cluster_id)
+            with asking(Asking.CHECK):
+                connection.use(KeyListings).ask_passwords(cluster.cluster_id)
         check = FirstCheck(
             cluster_id=cluster.cluster_id,
             name=cluster.name,

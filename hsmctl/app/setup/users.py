@@ -14,6 +14,7 @@ from functools import partial
 from hsmctl.app.setup.dialog import YES, SetupQuestion
 from hsmctl.app.setup.draft import Draft, SetupInterview, title
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.marks import Mark
@@ -220,10 +221,11 @@ class UserSetup:
         # With `only_count`, no key is listed, and `missed_keys` is the number of all keys that the user sees.
         self._conversation.dialog.tell(Mark.REPORTED, f"{name} sees {pluralize(listing.missed_keys, 'key')}")
 
+    @asking(Asking.KEYS)
     def _read_login(self, name: str) -> ListingLogins:
         """Read a user's password without logging in; raise the error if it cannot be read."""
         listings = self._connection.use(KeyListings)
-        logins = listings.logins(self._cluster.cluster_id, self._users, may_prompt=True, only=[name])
+        logins = listings.logins(self._cluster.cluster_id, self._users, only=[name])
         if name in logins.left_out.errors:
             raise logins.left_out.errors[name]
         return logins

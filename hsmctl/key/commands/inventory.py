@@ -14,6 +14,7 @@ from pathlib import Path
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import join_text
 from hsmctl.base.csv_text import csv_text
 from hsmctl.base.errors import ExitCode, UsageError
@@ -66,7 +67,8 @@ def inventory(session: Session, choice: TokenChoice, out: Path | None) -> int:
     On a cluster it has the keys of every crypto user whose password is stored, or only those of --crypto-user.
     Exit code 6 if a login failed or an object could not be read.
     """
-    listing = session.connection.use(AllKeyListings).list(choice.replicas(), seconds=choice.seconds, may_prompt=True)
+    with asking(Asking.CHECK):
+        listing = session.connection.use(AllKeyListings).list(choice.replicas(), seconds=choice.seconds)
     choice.note_answer(listing.replica)
     if listing.token_failure:
         session.out.say("Listed with cloudhsm-cli, without certificates: " + listing.token_failure)

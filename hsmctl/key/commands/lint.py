@@ -15,6 +15,7 @@ from functools import partial
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Advice, Blank, Command, change_commands, parts_of
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable
 from hsmctl.base.findings import RuleSeverity
@@ -491,7 +492,8 @@ def lint_keys(
     )
     try:
         replicas = choice.replicas()
-        listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds, may_prompt=True)
+        with asking(Asking.CHECK):
+            listing = session.connection.use(AllKeyListings).list(replicas, seconds=choice.seconds)
     except (Conflict, Unreachable):
         _end_if_parked(session, choice)
         raise

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command, join_text
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, TimedOut, Unreachable, UsageError
 from hsmctl.base.marks import Mark
@@ -612,7 +613,8 @@ def _keys_of_all_users(choice: TokenChoice, key_filter: KeyFilter | None) -> _Un
     from hsmctl.key.finding.all_users import AllKeyListings  # slow to import, and a plain list does not need it
 
     listings = choice.session.connection.use(AllKeyListings)
-    all_keys = listings.list(choice.replicas(), seconds=choice.seconds, may_prompt=True)
+    with asking(Asking.CHECK):
+        all_keys = listings.list(choice.replicas(), seconds=choice.seconds)
     if all_keys.token_failure:
         _say_listed_by_cli(choice, all_keys.token_failure)
     scope = all_keys.scope

@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, is_asking
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.settings.hints import ADD_CLIENT
@@ -45,20 +46,17 @@ class AllKeyListings(Service):
     `replicas` are the HSMs or tokens to try in turn, and `seconds` is the time limit for listing their keys.
     """
 
-    def list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
-        """List the keys of every crypto user whose password is stored.
+    def list(self, replicas: Sequence[Replica], *, seconds: float) -> AllKeys:
+        """List the keys of every crypto user whose password can be had.
 
         If a replica names a `user`, only the keys of that user are listed.
 
         Raises HsmctlError if no user's keys could be listed.
-
-        Args:
-            may_prompt: Whether the operator may be asked for passwords that are not stored.
         """
         with self.use(Keys).share_cli_process(replicas):
-            return self._list(replicas, seconds=seconds, may_prompt=may_prompt)
+            return self._list(replicas, seconds=seconds)
 
-    def _list(self, replicas: Sequence[Replica], *, seconds: float, may_prompt: bool) -> AllKeys:
+    def _list(self, replicas: Sequence[Replica], *, seconds: float) -> AllKeys:
         """List the keys through PKCS#11, and add what cloudhsm-cli reports if they belong to a cluster.
 
         If a replica belongs to no cluster, the first replica that answers is listed, and cloudhsm-cli is asked only if
@@ -75,55 +73,53 @@ class AllKeyListings(Service):
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
             if not listing.replica.cluster_id:
                 return visible_keys(listing)
-            return self._add_other_users_keys(listing, self.clock.monotonic() + seconds, may_prompt=may_prompt)
+            return self._add_other_users_keys(listing, self.clock.monotonic() + seconds)
         first = replicas[0]
-        if may_prompt and not first.user and self.connection.host_names(first.cluster_id):
+        if not first.user and self.connection.host_names(first.cluster_id):
             self.use(KeyListings).ask_passwords(first.cluster_id)
         deadline = self.clock.monotonic() + seconds
         try:
             # The time limit starts again after the password is read; the first deadline applies if that fails.
-            self._read_password(first, may_prompt=may_prompt)
+            self._read_password(first)
             deadline = self.clock.monotonic() + seconds
             listing = self.use(Keys).list(replicas, seconds=seconds, skip_unreadable=True)
         except Interrupted:
             raise
         except (Conflict, Denied, NoLibrary, UsageError) as error:
-            all_keys = self._list_without_token(first, error, deadline, may_prompt=may_prompt)
+            all_keys = self._list_without_token(first, error, deadline)
         else:
-            all_keys = self._add_other_users_keys(listing, deadline, may_prompt=may_prompt)
+            all_keys = self._add_other_users_keys(listing, deadline)
         if all_keys.scope is None or not all_keys.scope.missing:
             return all_keys
         return replace(all_keys, section=self.use(PasswordPlaces).section(all_keys.replica.cluster_id))
 
-    def _read_password(self, replica: Replica, *, may_prompt: bool) -> None:
+    def _read_password(self, replica: Replica) -> None:
         """Read the password of the user who logs in to the token, before the time limit starts."""
-        if not may_prompt and not self.connection.logins.find(replica).is_stored:
+        if not is_asking(Asking.CHECK) and not self.connection.logins.has_password(replica):
             why = "the crypto user's password is not stored"
             raise Conflict(
                 f"keys of {replica.cluster_id}", why, self.use(PasswordPlaces).missing_login_hint(replica.cluster_id)
             )
         self.connection.logins.get(replica)
 
-    def _add_other_users_keys(self, listing: ReplicaListing, deadline: float, *, may_prompt: bool) -> AllKeys:
+    def _add_other_users_keys(self, listing: ReplicaListing, deadline: float) -> AllKeys:
         """Add the owners and keys that cloudhsm-cli lists. If it fails, other users' keys stay unknown."""
         try:
-            reported = self._list_through_cli(listing.replica, deadline, may_prompt=may_prompt, has_login=True)
+            reported = self._list_through_cli(listing.replica, deadline, has_login=True)
         except HsmctlError as error:
             # AWS's count still shows how many keys are hidden; it is None if it is unknown or unreliable.
             counted_keys = self.count(listing).comparable_count(listing.inventory.key_count)
             return replace(visible_keys(listing, counted_keys), reports=_missing_reports_doubt(error))
         return merge_reported_keys(listing, reported)
 
-    def _list_without_token(
-        self, replica: Replica, error: HsmctlError, deadline: float, *, may_prompt: bool
-    ) -> AllKeys:
+    def _list_without_token(self, replica: Replica, error: HsmctlError, deadline: float) -> AllKeys:
         """List the keys with cloudhsm-cli alone, after the PKCS#11 listing has failed with `error`.
 
         That error is raised again if cloudhsm-cli cannot list the keys of any user either.
         """
         reported = ClusterKeyListing()
         with suppress(HsmctlError):
-            reported = self._list_through_cli(replica, deadline, may_prompt=may_prompt, has_login=False)
+            reported = self._list_through_cli(replica, deadline, has_login=False)
         if not reported.listed_by:
             raise error
         user = self.connection.logins.find(replica).user
@@ -136,9 +132,7 @@ class AllKeyListings(Service):
             token_failure=error.why,
         )
 
-    def _list_through_cli(
-        self, replica: Replica, deadline: float, *, may_prompt: bool, has_login: bool
-    ) -> ClusterKeyListing:
+    def _list_through_cli(self, replica: Replica, deadline: float, *, has_login: bool) -> ClusterKeyListing:
         """List the keys with cloudhsm-cli on a client host.
 
         Args:
@@ -149,7 +143,6 @@ class AllKeyListings(Service):
         list_keys = partial(
             self.use(KeyListings).list,
             self._cluster(replica),
-            may_prompt=may_prompt,
             deadline=deadline,
             first=self.connection.logins.get(replica) if has_login else None,
             only=[replica.user] if replica.user else None,

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import UsageError
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cli.parameters import CLUSTER_NAME, Completed, Rare, timeout_option
@@ -101,7 +102,8 @@ def _simulate_losses(
         via: The evidence about keys: `control` for AWS's key counts alone, `login` to require a listing by the crypto
             users too, or None for the best that is available.
     """
-    facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via, may_prompt=True)
+    with asking(Asking.CHECK):
+        facts = session.connection.use(WhatIfs).facts(cluster, seconds, via=via)
     return tuple(simulate_loss(facts, loss) for loss in assumed_losses)
 
 

@@ -13,6 +13,7 @@ from functools import partial
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.cli.parameters import ALL, split_names
 from hsmctl.cli.session import Session
 from hsmctl.cli.suggestions import shell_context_of
@@ -76,7 +77,8 @@ def region_readers(
                     regional_connection.use(NetCollector).read_ahead()
                 read_statuses = partial(regional_connection.use(StatusChecks).read_statuses, options)
                 if every_check:
-                    read_statuses = _prepare_every_check(session, regional_connection, options, may_prompt=not region)
+                    occasions = Asking.NOTHING if region else Asking.CHECK
+                    read_statuses = _prepare_every_check(session, regional_connection, options, occasions)
                 read_unfinished = partial(finder.read, options.seconds)
             else:
                 # Calling `tuple` returns no statuses.
@@ -101,15 +103,15 @@ def _count_requests(connection: Connection, count_request: Callable[[RequestQuot
 
 
 def _prepare_every_check(
-    session: Session, connection: Connection, options: StatusOptions, *, may_prompt: bool
+    session: Session, connection: Connection, options: StatusOptions, occasions: Asking
 ) -> Callable[[], tuple[ClusterStatus, ...]]:
     """Prompt for missing passwords if that is allowed, and return the function that runs `status --all`."""
     from hsmctl.status.every_check import EveryCheck  # a plain status starts without the sync check's modules
 
     checks = connection.use(EveryCheck)
-    if may_prompt:
+    with asking(occasions):
         checks.ask_passwords(options)
-    return partial(checks.read_statuses, options, session.areas.check_clients, may_prompt=may_prompt)
+    return asking(occasions)(partial(checks.read_statuses, options, session.areas.check_clients))
 
 
 def _region_names(connection: Connection, regions: str | None) -> Sequence[str]:

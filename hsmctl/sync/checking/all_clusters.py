@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.evidence import Failed
@@ -40,6 +41,7 @@ ClusterOutcome = SyncResult | Skipped | HsmctlError
 class AllClusterChecks(Service):
     """Runs one sync check for each cluster of the context."""
 
+    @asking(Asking.CHECK)
     def check(self, request: SyncRequest) -> dict[str, ClusterOutcome]:
         """Check the clusters, and return their outcomes by id.
 

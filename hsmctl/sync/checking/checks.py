@@ -25,6 +25,7 @@ from typing import Protocol
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.cluster_section import own_section
 from hsmctl.base.alarm import alarm, time_limit_error
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
@@ -139,6 +140,7 @@ class KnownTarget:
 class SyncChecks(Service):
     """Checks whether the HSMs of a cluster, or several tokens, hold the same keys."""
 
+    @asking(Asking.CHECK)
     def check(
         self, target: Target, request: SyncRequest, on_progress: Callable[[Progress], object] = lambda _: None
     ) -> SyncResult:
@@ -286,7 +288,6 @@ class SyncChecks(Service):
         host: str | None = None,
         deadline: float | None = None,
         *,
-        may_prompt: bool = True,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Check a cluster by these levels of evidence, and store the outcome.
@@ -298,21 +299,18 @@ class SyncChecks(Service):
         Args:
             host: The client host to use; None for the first that serves the cluster.
             deadline: The monotonic time by which the evidence must be read.
-            may_prompt: Whether the operator may be asked for passwords.
             absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
                 ignored.
         """
-        report = self._observe_cluster(
-            cluster, levels, host, deadline, may_prompt=may_prompt, absent_users=absent_users
-        )
+        report = self._observe_cluster(cluster, levels, host, deadline, absent_users=absent_users)
         required = required_users(self.connection.context_of(cluster))
         self._record_evidence(evidence_result(cluster, levels, report, Requirements(), required), report.exit_code)
         return report
 
     def check_unattended(self, cluster: Cluster, requirements: Requirements, deadline: float) -> EvidenceResult:
-        """Check a cluster by all its evidence, with stored passwords only, and store the result."""
+        """Check a cluster by all its evidence, without a prompt, and store the result."""
         levels = frozenset(EvidenceLevel)
-        report = self._observe_cluster(cluster, levels, None, deadline, may_prompt=False)
+        report = self._observe_cluster(cluster, levels, None, deadline)
         result = evidence_result(
             cluster, levels, report, requirements, required_users(self.connection.context_of(cluster))
         )
@@ -326,7 +324,6 @@ class SyncChecks(Service):
         host: str | None,
         deadline: float | None,
         *,
-        may_prompt: bool = True,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Do all of `check_cluster` but its entry in `sync history`."""
@@ -335,7 +332,7 @@ class SyncChecks(Service):
         if parking := self._parking(cluster, deadline):
             return judge_parked(cluster.cluster_id, parking, began)
         memory = checks.recall(cluster)
-        report = checks.read(cluster, levels, memory, host, deadline, may_prompt=may_prompt, absent_users=absent_users)
+        report = checks.read(cluster, levels, memory, host, deadline, absent_users=absent_users)
         report = checks.allow_for_running_change(cluster, report, began)
         report = checks.with_observation(cluster, report, memory, began, deadline, is_sync_check=True)
         self._remember(cluster.cluster_id, memory, report.observation, *report.notes)
@@ -350,19 +347,16 @@ class SyncChecks(Service):
         Raises HsmctlError if an HSM was not read, or the listings cannot be trusted. That says nothing about any key.
         The failure is stored, so that the next steps do not suggest the same reading again.
         """
-        result = self._read_each_hsm(cluster, None, seconds=seconds, may_prompt=False)
+        result = self._read_each_hsm(cluster, None, seconds=seconds)
         self._record_comparison(result)
         return result
 
-    def _read_each_hsm(
-        self, cluster: Cluster, host: str | None, *, seconds: float, may_prompt: bool
-    ) -> ComparisonResult:
-        if may_prompt:
-            self.use(KeyListings).ask_passwords(cluster.cluster_id)
+    def _read_each_hsm(self, cluster: Cluster, host: str | None, *, seconds: float) -> ComparisonResult:
+        self.use(KeyListings).ask_passwords(cluster.cluster_id)
         deadline = self.clock.monotonic() + seconds
         memory = self.use(EvidenceChecks).recall(cluster)
         try:
-            report = self.use(ReplicaCliChecks).check(cluster, host, memory, deadline, may_prompt=may_prompt)
+            report = self.use(ReplicaCliChecks).check(cluster, host, memory, deadline)
         except HsmctlError as error:
             details = {READING_FAILED: str(error)}
             failure = Observation(at=self.clock.now(), scope=Scope(), details=details, is_private=True)
@@ -396,7 +390,7 @@ class SyncChecks(Service):
             return self._check_evidence(target, request, sources.levels)
         try:
             seconds = (deadline - self.clock.monotonic()) * _PART_FOR_HSMS
-            result = self._read_each_hsm(cluster, request.client, seconds=seconds, may_prompt=True)
+            result = self._read_each_hsm(cluster, request.client, seconds=seconds)
         except HsmctlError as error:
             return replace(self._check_evidence(target, request, sources.levels), not_read=error)
         if request.seconds:

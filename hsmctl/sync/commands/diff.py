@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import click
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import Command
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.evidence import Failed
@@ -213,7 +214,8 @@ def _compare_cluster_settings(
 
     def read(cluster_id: str) -> tuple[ClusterSettings, tuple[str, ...]]:
         cluster = connection.account.find_in_any_region(cluster_id)
-        policies = connection.use(EvidenceChecks).policies(cluster)
+        with asking(Asking.CHECK):
+            policies = connection.use(EvidenceChecks).policies(cluster)
         return settings_of(cluster, policies), tuple(policies.failures.values())
 
     deadline = connection.clock.monotonic() + current_limit().seconds  # the keys may have used it up

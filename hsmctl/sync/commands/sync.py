@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from hsmctl.aws.cluster_section import unmatched_sections
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
@@ -157,10 +158,11 @@ def check_sync(
     )
     if all_clusters and cluster:
         raise UsageError("--all-clusters", "a cluster was named too", "leave out one of the two")
-    if all_clusters:
-        return _check_all_clusters(session, request)
-    target = TypedTarget(session, cluster)
-    result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
+    with asking(Asking.KEYS if via in (EvidenceLevel.LOGIN, EACH_HSM) else Asking.CHECK):
+        if all_clusters:
+            return _check_all_clusters(session, request)
+        target = TypedTarget(session, cluster)
+        result = session.connection.use(SyncChecks).check(target, request, target.show_progress)
     if isinstance(result, EvidenceResult):
         return _show_evidence(session, result, request)
     if save_to:

@@ -144,7 +144,6 @@ class EvidenceChecks(Service):
         deadline: float | None = None,
         metrics: RecentMetrics | None = None,
         *,
-        may_prompt: bool = False,
         is_monitor: bool = False,
     ) -> CoverageReport:
         """Judge a cluster as `read` does, and store what a client host has shown.
@@ -156,7 +155,7 @@ class EvidenceChecks(Service):
             return self.read(cluster, levels, Memory(), host, deadline, metrics)
         began = self.clock.now()
         memory = self.recall(cluster)
-        report = self.read(cluster, levels, memory, host, deadline, metrics, may_prompt=may_prompt)
+        report = self.read(cluster, levels, memory, host, deadline, metrics)
         if is_monitor:
             report = self.allow_for_running_change(cluster, report, began)
         return self.observe(cluster, report, memory, began, deadline)
@@ -191,7 +190,6 @@ class EvidenceChecks(Service):
         deadline: float | None = None,
         metrics: RecentMetrics | None = None,
         *,
-        may_prompt: bool = False,
         absent_users: Collection[str] = (),
     ) -> CoverageReport:
         """Read these levels of evidence and judge them. No observation is stored.
@@ -207,8 +205,6 @@ class EvidenceChecks(Service):
             deadline: A monotonic time. With it, AWS and the client host are read in parallel, and if one of them is
                 late, the report uses the other.
             metrics: A cache of CloudWatch values that checks of several clusters can share.
-            may_prompt: Whether to ask for passwords. Otherwise only crypto users with a stored password list their
-                keys.
             absent_users: Crypto users whom the context may name but the cluster is known to lack. Their errors are
                 ignored.
         """
@@ -234,7 +230,7 @@ class EvidenceChecks(Service):
             if EvidenceLevel.CONTROL in levels:
                 wait = self._copy_wait(base_evidence, memory, metrics, host_deadline)
             readers_by_level[EvidenceLevel.HOST] = lambda: self._read_client_host(
-                base_evidence, levels, host, host_deadline, wait=wait, may_prompt=may_prompt, absent_users=absent_users
+                base_evidence, levels, host, host_deadline, wait=wait, absent_users=absent_users
             )
         began = self.clock.now()
         evidence = _join_evidence(base_evidence, self._read_parts(readers_by_level, host_deadline))
@@ -657,13 +653,13 @@ class EvidenceChecks(Service):
     def check_policies(self, cluster: Cluster) -> CoverageReport:
         """Judge users and policies without asking for a password, and store their problems for the other commands."""
         memory = self.recall(cluster)
-        return self.observe(cluster, judge(self.policies(cluster, may_prompt=False)), memory, self.clock.now())
+        return self.observe(cluster, judge(self.policies(cluster)), memory, self.clock.now())
 
-    def policies(self, cluster: Cluster, *, may_prompt: bool = True) -> ClusterEvidence:
+    def policies(self, cluster: Cluster) -> ClusterEvidence:
         """Read users, quorum values and trust anchors through a client host. No key is listed.
 
         Only a logged-in user can read whether mTLS is enforced. So that stays unknown if the context has no crypto
-        user, or if the password would have to be typed and `may_prompt` is false.
+        user, or if its password cannot be had.
         """
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id, active=tuple(hsm.hsm_id for hsm in cluster.active_hsms), hsms=cluster.hsms
@@ -674,18 +670,18 @@ class EvidenceChecks(Service):
                 evidence = self._add_host_report(evidence, console, anchors=has_anchors)
                 if not has_anchors:
                     return _count_hsms_again(replace(evidence, enforcement="none"), console)
-                return self._add_enforcement(evidence, console, may_prompt=may_prompt)
+                return self._add_enforcement(evidence, console)
         except HsmctlError as error:
             return _add_failure(evidence, EvidenceLevel.HOST, error)
 
-    def _add_enforcement(self, evidence: ClusterEvidence, console: CliConsole, *, may_prompt: bool) -> ClusterEvidence:
+    def _add_enforcement(self, evidence: ClusterEvidence, console: CliConsole) -> ClusterEvidence:
         """Add whether mTLS is enforced, if the context has a crypto user."""
         try:
-            setting = self.connection.logins.find(evidence.cluster_id)
-            if not setting.is_named or not (may_prompt or setting.is_stored):
+            user = self.connection.logins.find(evidence.cluster_id).user
+            if not user or not self.connection.logins.can_get_password(evidence.cluster_id, user):
                 no_user = HsmctlError("the context has no crypto user")
                 return _add_failure(_count_hsms_again(evidence, console), EvidenceLevel.LOGIN, no_user)
-            login = self.connection.logins.get(evidence.cluster_id)
+            login = self.connection.logins.get(evidence.cluster_id, user)
             with console.login(login, Role.CRYPTO_USER) as session:
                 evidence = replace(evidence, as_user=login.user, enforcement=session.enforcement())
                 return _count_hsms_again(evidence, session)
@@ -703,7 +699,6 @@ class EvidenceChecks(Service):
         deadline: float | None,
         *,
         wait: CopyWait | None,
-        may_prompt: bool,
         absent_users: Collection[str],
     ) -> ClusterEvidence:
         """Add the report of a client host, and the keys if the level `login` is wanted.
@@ -732,7 +727,7 @@ class EvidenceChecks(Service):
                 if entry and entry.client_certificate:
                     pem = self.use(CertificateNotes).read_file(console.host, entry.client_certificate)
                     evidence = replace(evidence, client_certificate=(entry.client_certificate, pem))
-                logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or (), may_prompt=may_prompt)
+                logins = self.use(KeyListings).logins(evidence.cluster_id, evidence.users or ())
                 return self._add_keys(evidence, console, logins, deadline, absent_users, wait)
         except HsmctlError as error:
             # `NotServed`: the hosts that were asked are not configured for this cluster.

@@ -1,4 +1,4 @@
-"""Lists the keys of a cluster through cloudhsm-cli, as every crypto user whose password is stored.
+"""Lists the keys of a cluster through cloudhsm-cli, as every crypto user whose password can be had.
 
 `KeyListings.logins` chooses the users, `list_on_console` lists their keys, and `count` reads CloudWatch's key count,
 which shows whether any keys were missed. `list` does all three. The resulting `ClusterKeyListing` also says whose keys
@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 _logger = logging.getLogger(__name__)
 _MAX_PARALLEL_USERS = 4
 """Users that list at the same time; sshd allows ten sessions on a connection (MaxSessions)."""
+_USER_LIST_SECONDS = 20.0
+"""How long prompts wait for the list of users. Beside a failed HSM, applications may be down meanwhile."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,20 +85,19 @@ class KeyListings(Service):
         cluster: Cluster,
         host: str | None = None,
         *,
-        may_prompt: bool = False,
         deadline: float | None = None,
         first: Login | None = None,
         only: Collection[str] | None = None,
     ) -> ClusterKeyListing:
         """List the keys through a client host, and add AWS's key count for comparison.
 
-        `may_prompt`, `first` and `only` choose the users, as in `logins`. Raises HsmctlError if no client host could
+        `first` and `only` choose the users, as in `logins`. Raises HsmctlError if no client host could
         list the cluster's users.
         """
         metrics = RecentMetrics(self.connection, [cluster])
         metrics.read_ahead([KEY_METRIC])
         with self.connection.console.open(cluster.cluster_id, host) as console:
-            logins = self.logins(cluster.cluster_id, console.users(), may_prompt=may_prompt, first=first, only=only)
+            logins = self.logins(cluster.cluster_id, console.users(), first=first, only=only)
             listing = self.list_on_console(console, logins, deadline=deadline)
         self.use(KeyLabelCache).remember(cluster.cluster_id, listing)
         return replace(listing, count=self.count(cluster, metrics, deadline, listing))
@@ -106,7 +107,6 @@ class KeyListings(Service):
         cluster_id: str,
         users: Sequence[HsmUser],
         *,
-        may_prompt: bool = False,
         first: Login | None = None,
         only: Collection[str] | None = None,
     ) -> ListingLogins:
@@ -116,7 +116,7 @@ class KeyListings(Service):
         Each gets a login, or a reason in the result's `left_out`. A reason is either a plain omission (`with_unlisted`)
         or a failure (`with_error`):
 
-        A user for whom no login is to be tried, such as one without a stored password, is omitted; see
+        A user for whom no login is to be tried, such as one without a password, is omitted; see
         `_reason_to_skip`. That never applies to `first`.
 
         A user with MFA cannot log in with a password alone. That is a failure if the user is `first`, or if a login
@@ -128,8 +128,6 @@ class KeyListings(Service):
 
         Args:
             users: All users of the cluster.
-            may_prompt: Whether to ask for passwords that are not stored. Only those of the users in the settings `user`
-                and `crypto_users` are asked for.
             first: A login to use first; by default the context's own user comes first.
             only: If given, all other users are left out, apart from `first`.
         """
@@ -140,9 +138,7 @@ class KeyListings(Service):
         logins = []
         left_out = self.empty_listing(cluster_id)
         for name in dict.fromkeys((*supplied_logins, *configured_users, *owners)):
-            skip_reason = self._reason_to_skip(
-                cluster_id, name, is_named=name in configured_users, may_prompt=may_prompt, only=only
-            )
+            skip_reason = self._reason_to_skip(cluster_id, name, is_named=name in configured_users, only=only)
             if name in mfa_users and (skip_reason is None or skip_reason.reason is UnlistedReason.NO_PASSWORD):
                 is_wanted = name in supplied_logins or (skip_reason is None and name not in left_out.accepted_users)
                 left_out = self._with_mfa_user(left_out, cluster_id, name, is_wanted=is_wanted)
@@ -178,18 +174,37 @@ class KeyListings(Service):
         return ClusterKeyListing(accepted_users=required.accepted)
 
     def ask_passwords(self, cluster_id: str) -> None:
-        """Prompt for the passwords that are not stored, before a time limit starts.
+        """Prompt for the passwords that the running work may ask for, before a time limit starts.
 
         Errors are ignored here, because the listing reports them later.
         """
-        for name in self.connection.logins.named_users(cluster_id):
-            if not self.connection.logins.find(cluster_id, name).is_stored:
-                try:
-                    self.connection.logins.get(cluster_id, name)
-                except Interrupted:
-                    raise
-                except HsmctlError as error:
-                    _logger.info("the password of %s was not read: %s", name, error)
+        logins = self.connection.logins
+        names = [name for name in logins.users_to_ask(cluster_id) if not logins.has_password(cluster_id, name)]
+        named_users = logins.named_users(cluster_id)
+        if not set(names).issubset(named_users):  # `passwords` also has admins
+            owners = [user.name for user in self.users(cluster_id) if user.may_own_keys and not user.mfa]
+            names = [name for name in names if name in (*named_users, *owners)]
+        for name in names:
+            try:
+                logins.get(cluster_id, name)
+            except Interrupted:
+                raise
+            except HsmctlError as error:
+                _logger.info("the password of %s was not read: %s", name, error)
+
+    def users(self, cluster_id: str) -> Sequence[HsmUser]:
+        """Return the users whom a prompt may concern; none if no client host lists them soon."""
+
+        def read() -> Sequence[HsmUser]:
+            with self.connection.console.open(cluster_id, None) as console:
+                return console.users()
+
+        deadline = self.clock.monotonic() + _USER_LIST_SECONDS
+        try:
+            return run_within(read, "the client host", clock=self.clock, deadline=deadline)
+        except HsmctlError as error:  # the listing reports it
+            _logger.info("the users were not read before the prompts: %s", error)
+            return ()
 
     def list_on_console(
         self,
@@ -330,12 +345,12 @@ class KeyListings(Service):
         return listing.with_unlisted(UnlistedUser(user=name, reason=UnlistedReason.NO_PASSWORD, why=why, fix=fix))
 
     def _reason_to_skip(
-        self, cluster_id: str, name: str, *, is_named: bool, may_prompt: bool, only: Collection[str] | None
+        self, cluster_id: str, name: str, *, is_named: bool, only: Collection[str] | None
     ) -> UnlistedUser | None:
         """Return why no login of this user is tried; None if one is.
 
-        A login is tried if the user's password source (`checking_source`) can be read without a prompt, or if the user
-        is named and prompts are allowed. None is tried for a user outside `only`, or for `kmsuser` unless it is named.
+        A login is tried if the user's password can be had. None is tried for a user outside `only`, or for `kmsuser`
+        unless it is named.
 
         Args:
             is_named: Whether the settings name the user as one of the cluster's crypto users.
@@ -344,7 +359,7 @@ class KeyListings(Service):
             return UnlistedUser(user=name, reason=UnlistedReason.NOT_ASKED, why="only other users were to be listed")
         if name == KMS_USER and not is_named:
             return UnlistedUser(user=name, reason=UnlistedReason.KMS, why="KMS manages its password")
-        if self.connection.logins.find(cluster_id, name).is_stored or (is_named and may_prompt):
+        if self.connection.logins.can_get_password(cluster_id, name):
             return None
         command = self.use(PasswordPlaces).missing_place_command(cluster_id, name)
         fix = f"say where the password of {name} is stored: " + command

@@ -16,13 +16,13 @@ from hsmctl.password.places import PasswordPlaces
 def password_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
     """Return the command that adds to the settings where the passwords of these users are stored.
 
-    It is empty if that would not help: for `kmsuser`, whose password KMS manages; for passwords that can already be
-    read without a prompt; and while the cluster's settings lack `user`, the first crypto user that checks log in as.
+    It is empty if that would not help: for `kmsuser`, whose password KMS manages; for passwords that are at
+    hand; and while the cluster's settings lack `user`, the first crypto user that checks log in as.
 
     Args:
         owners: The crypto users whose keys could not be listed.
     """
-    users = [user for user in sorted({*owners} - {KMS_USER}) if not connection.logins.find(cluster_id, user).is_stored]
+    users = [user for user in sorted({*owners} - {KMS_USER}) if not connection.logins.has_password(cluster_id, user)]
     if not users or not connection.context_of(cluster_id).user:
         return ""
     return connection.use(PasswordPlaces).missing_place_command(cluster_id, *users)

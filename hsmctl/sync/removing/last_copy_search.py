@@ -19,7 +19,7 @@ from hsmctl.cluster.backups import Backups
 from hsmctl.cluster.rules.staying import HostView, HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
-from hsmctl.host.rules.user import HsmUser
+from hsmctl.host.rules.user import KMS_USER, HsmUser
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import remember
 from hsmctl.state.rules.observation import Memory, Observation, Topic
@@ -122,7 +122,7 @@ class LastCopySearch:
         copies = tuple(dict.fromkeys(self.decision.copies_at_risk(self._began)))
         owners_to_list = owners_worth_listing(self.decision.unshown, evidence, self._obstacle)
         if any(copy.is_unlisted for copy in copies):
-            owners_to_list = self.decision.unlisted_owners or owners_to_list
+            owners_to_list = self.decision.owners_unlisted_now or owners_to_list
         owners = evidence.unlisted_owners
         rests_on_counts = self.decision.rests_on_counts
         if self._is_preview:
@@ -140,6 +140,7 @@ class LastCopySearch:
             rests_on_counts=rests_on_counts,
             may_settle=counts_may_settle and not self._failure and all(copy.has_missed_key for copy in copies),
             password_command=password_command(self._connection, self._cluster.cluster_id, owners_to_list),
+            asks_for_passwords=any(hsm.has_missed_key for hsm in self.decision.hsms),
         )
 
     def faulty(self, hsm: Hsm, key_counts: Samples) -> FaultyHsm:
@@ -147,12 +148,12 @@ class LastCopySearch:
         return FaultyHsm(hsm, replace(self._situation, key_counts=key_counts))
 
     @property
-    def unchecked_staying(self) -> str:
-        """Why the keys of the HSMs that stay are unknown without a stored login; empty if they are not."""
-        staying = staying_hsms(self._cluster, self._leaving, self._life.lifeless_ids)
-        if self._lists_keys or self._situation.were_keys_checked(staying):
-            return ""
-        return "hsmctl has no stored login, and no sync check has covered the other HSMs"
+    def skipped_owners(self) -> list[str]:
+        """The crypto users who could have listed their keys, if the search had had their passwords."""
+        evidence = self._report.evidence
+        tried_users = {*evidence.as_users, *(unlisted.user for unlisted in evidence.unlisted if unlisted.has_failed)}
+        owners = (user.name for user in evidence.users or () if user.may_own_keys and not user.mfa)
+        return [owner for owner in owners if owner not in (KMS_USER, *tried_users)]
 
     def _backup_sentence(self) -> str:
         """Say which backup may have the keys of a failed HSM that leaves; nothing if there is no such HSM."""
@@ -276,7 +277,7 @@ class LastCopySearch:
             self._obstacle = "an ACTIVE HSM does not answer"
         if not self._lists_keys:
             read = Command("sync check", cluster=SAME_CLUSTER, options={"--via": "each-hsm"})
-            self._obstacle = "that needs a client host and a stored password, or " + read
+            self._obstacle = "that needs a client host and a password, or " + read
         try:
             if Topic.USERS in topics and evidence.users is not None:
                 checks = self._connection.use(ReplicaCliChecks)
@@ -322,7 +323,7 @@ class LastCopySearch:
             return self._report.checked.removesuffix(".")
         unchecked = "keys" if self._report.evidence.users is not None else "users and keys"
         check = Command("sync check", cluster=SAME_CLUSTER)
-        return f"{unchecked} were not checked now, which needs a stored login and a client host; run " + check
+        return f"{unchecked} were not checked now, which needs a password and a client host; run " + check
 
 
 def _reference(problem: OpenProblem) -> str:

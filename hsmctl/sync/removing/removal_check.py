@@ -5,17 +5,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
 from hsmctl.aws.cluster import Cluster, Hsm
+from hsmctl.base.asking import Asking, is_asking
+from hsmctl.base.errors import Conflict, Denied, Unreachable
 from hsmctl.base.polling import Wait
-from hsmctl.base.secret import is_stored
 from hsmctl.change.operations import Playbook
 from hsmctl.change.playbook import Run
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, SafetyCheck
-from hsmctl.change.rules.operation import StepResults
+from hsmctl.change.rules.operation import Operation, StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -25,6 +28,7 @@ from hsmctl.cluster.rules.staying import failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
+from hsmctl.sync.removing.deletion_passwords import DeletionPasswords
 from hsmctl.sync.removing.last_copy_search import BEFORE_DELETION, LastCopySearch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.removing.last_copy import (
@@ -42,7 +46,7 @@ _COUNTS_SETTLE_WITHIN = timedelta(minutes=30)
 
 
 class RemovalCheck(Service):
-    """Keeps plans from deleting the last copy of a key or user. It never asks for a password."""
+    """Keeps plans from deleting the last copy of a key or user."""
 
     def add_last_copy_check(self, plan: Plan, waivers: Waivers) -> Plan:
         """Add the check as a precondition to the deletions of a plan.
@@ -68,7 +72,9 @@ class RemovalCheck(Service):
         first_inputs = _inputs(deletions[0], plan, unchecked_reason)
         is_postponed = any(step.action == ClusterAction.WAIT_MAINTENANCE for step in earlier_steps)
         risks = RemovalRisks(basis=BEFORE_DELETION)
-        if not is_postponed:
+        if is_postponed:
+            self._ask_without_listing(cluster, first_inputs.leaving)
+        else:
             risks = self._risks(cluster, first_inputs, gains_hsm=gains_hsm, is_plan=True)
         steps = list(plan.steps)
         for step in deletions:
@@ -79,6 +85,15 @@ class RemovalCheck(Service):
             if risks.copies or not inputs.is_last:  # else it is added when the plan runs
                 steps[steps.index(step)] = _with_checks(step, *count_comparison(risks, check), check)
         return replace(plan, steps=tuple(steps)).with_waivers({LAST_COPY_WAIVER: last_copy_reason})
+
+    def ask_to_resume(self, operation: Operation) -> None:
+        """Ask again for the passwords that the remaining deletions need."""
+        plan = operation.plan
+        steps = [record.step for record in operation.left if remaining_deletions(record.step, plan)]
+        if steps and plan.cluster_id:
+            with suppress(Conflict, Denied, Unreachable):  # the review says why the cluster cannot be read
+                cluster = self.account.cluster(plan.cluster_id)
+                self._ask_without_listing(cluster, _inputs(steps[0], plan, "").leaving)
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Teach a playbook to repeat this check, and to add it to every deletion that lacks it."""
@@ -98,9 +113,8 @@ class RemovalCheck(Service):
             return (yield from run(step, results))
 
     def reads_keys(self, cluster: Cluster) -> bool:
-        """Return whether the check lists the keys itself, which needs a stored login and a client host."""
-        context = self.connection.context_of(cluster)
-        return bool(context.user and is_stored(context.password) and self.connection.host_names(cluster))
+        """Return whether the check lists the keys itself, which needs a password and a client host."""
+        return self.use(DeletionPasswords).can_list(cluster)
 
     def levels(self, cluster: Cluster) -> frozenset[EvidenceLevel]:
         """Return the evidence that can be read without a prompt."""
@@ -113,17 +127,9 @@ class RemovalCheck(Service):
 
     def examine(self, cluster: Cluster, hsm: Hsm, *, is_preview: bool = False, is_due: bool = False) -> RepairGuard:
         """Search a faulty HSM for last copies; the options are those of `LastCopySearch`."""
-        levels = self.levels(cluster)
-        search = LastCopySearch(
-            self.connection, cluster, (hsm.hsm_id,), levels, gains_hsm=True, is_preview=is_preview, is_due=is_due
-        )
+        search = self._search(cluster, (hsm.hsm_id,), gains_hsm=True, is_preview=is_preview, is_due=is_due)
         (leaving,) = search.decision.hsms
-        risks = search.risks()
-        return RepairGuard(
-            faulty=search.faulty(hsm, leaving.counts.keys),
-            leaving=leaving,
-            risks=replace(risks, failure=risks.failure or search.unchecked_staying),
-        )
+        return RepairGuard(faulty=search.faulty(hsm, leaving.counts.keys), leaving=leaving, risks=search.risks())
 
     def failed_ids(self, cluster: Cluster, faulty: Hsm) -> frozenset[str]:
         """Return the HSMs with keys that are DEGRADED, unhealthy or mute; raise if that is unknown for `faulty`."""
@@ -131,6 +137,35 @@ class RemovalCheck(Service):
         if life.error and not faulty.is_degraded_member:
             raise life.error
         return failed_hsm_ids(cluster, life.failed_ids)
+
+    def _search(
+        self,
+        cluster: Cluster,
+        leaving: Collection[str],
+        *,
+        gains_hsm: bool,
+        is_plan: bool = False,
+        is_preview: bool = False,
+        is_due: bool = False,
+    ) -> LastCopySearch:
+        """Search with the passwords that can be had. If only this shows a missed key, ask for more and search again."""
+        passwords = self.use(DeletionPasswords)
+        passwords.ask_before_listing(cluster, leaving)
+        new_search = partial(LastCopySearch, gains_hsm=gains_hsm, is_plan=is_plan, is_preview=is_preview, is_due=is_due)
+        search = new_search(self.connection, cluster, leaving, self.levels(cluster))
+        if not any(hsm.has_missed_key for hsm in search.decision.hsms):
+            return search
+        evidence = search.decision.evidence
+        passwords.ask_every_owner(cluster, evidence.users)
+        if any(self.connection.logins.has_password(cluster.cluster_id, owner) for owner in search.skipped_owners):
+            return new_search(self.connection, cluster, leaving, self.levels(cluster))
+        return search
+
+    def _ask_without_listing(self, cluster: Cluster, leaving: Collection[str]) -> None:
+        """Ask for the passwords of a later search. Only earlier checks and the counts can show a missed key now."""
+        leaving_ids = _ids_with_keys(cluster).intersection(leaving)
+        if leaving_ids and is_asking(Asking.MISSED_KEY) and has_keys(cluster) and self.connection.host_names(cluster):
+            self._search(cluster, leaving_ids, gains_hsm=True, is_preview=True)
 
     def _recheck(self, started: datetime, planned: Precondition, results: StepResults) -> Precondition:
         """Repeat the check just before a deletion. If it rests on counts, they must be newer than the run."""
@@ -186,7 +221,7 @@ class RemovalCheck(Service):
         Args:
             since: How new the counts must be.
         """
-        ids_with_keys = {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
+        ids_with_keys = _ids_with_keys(cluster)
         leaving = ids_with_keys.intersection(inputs.leaving)
         if not leaving or not has_keys(cluster):
             return RemovalRisks(basis="it holds no keys")
@@ -195,9 +230,7 @@ class RemovalCheck(Service):
             life = self.use(SafetyChecks).life(cluster, is_due=is_due)
             if len(staying_hsms(cluster, (), life.lifeless_ids)) > life.unnamed_count:
                 return RemovalRisks(basis="the cluster is restored from its backup")
-        search = LastCopySearch(
-            self.connection, cluster, leaving, self.levels(cluster), gains_hsm=gains_hsm, is_plan=is_plan, is_due=is_due
-        )
+        search = self._search(cluster, leaving, gains_hsm=gains_hsm, is_plan=is_plan, is_due=is_due)
         risks = search.risks()
         decision = search.decision
         failures = [risks.failure]
@@ -206,11 +239,13 @@ class RemovalCheck(Service):
         for hsm in decision.hsms:
             if not hsm.is_counted and (decision.staying_ids or hsm.has_failed):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
-            if hsm.is_silent and self.connection.host_names(cluster):
-                failures.append(search.unchecked_staying)
             failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
         return replace(risks, failure=next(filter(None, failures), ""))
+
+
+def _ids_with_keys(cluster: Cluster) -> set[str]:
+    return {hsm.hsm_id for hsm in existing_hsms(cluster) if not hsm.creation_failed}
 
 
 def _inputs(step: Step, plan: Plan, unchecked_reason: str) -> LastCopyInputs:

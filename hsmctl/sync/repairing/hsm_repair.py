@@ -504,10 +504,10 @@ class HsmRepairs(Service):
         return self._conclude(step, situation, report)
 
     def _check_cluster(self, cluster_id: str) -> tuple[Situation, CoverageReport]:
-        """Run a sync check with the stored passwords."""
+        """Run a sync check with the passwords that the repair has."""
         cluster = self.account.cluster(cluster_id)
         levels = self.use(RemovalCheck).levels(cluster)
-        report = self.use(SyncChecks).check_cluster(cluster, levels, None, end_of_limit(self.clock), may_prompt=False)
+        report = self.use(SyncChecks).check_cluster(cluster, levels, None, end_of_limit(self.clock))
         checks = self.use(EvidenceChecks)
         observations = (*checks.recall(cluster).observations, *filter(None, [report.observation]))
         return checks.situation(cluster, report.evidence, observations), report

@@ -18,6 +18,7 @@ from getpass import getuser
 from typing import TYPE_CHECKING
 
 from hsmctl.aws.cluster import Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import AlreadyExists, Conflict, Denied, Partial, UsageError
 from hsmctl.base.polling import Wait
@@ -251,9 +252,10 @@ class KeyRepair(Service):
             )
         return reported_key
 
+    @asking(Asking.KEYS)
     def _steps_for_missing(self, cluster: Cluster, access: AdminAccess, key: ReportedKey) -> tuple[NextStep, ...]:
         """Return what a sync check advises for a key that is not on every HSM."""
-        report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None, may_prompt=True)
+        report = self.use(EvidenceChecks).check(cluster, frozenset(EvidenceLevel), access.host or None)
         return next((finding.steps for finding in report.findings if key.reference in finding.references), ())
 
     def _set_hold(self, step: Step, _: StepResults) -> Wait[StepResults]:
@@ -332,10 +334,11 @@ class KeyRepair(Service):
     def _login(self, inputs: _ClusterInputs) -> Login:
         """Return the login of the key's owner: the user in the inputs, or else the context's crypto user."""
         logins = self.connection.logins
-        if not inputs.crypto_user and not logins.find(inputs.cluster_id).is_named:
+        user = inputs.crypto_user or logins.find(inputs.cluster_id).user
+        if not user:
             hint = self.use(PasswordPlaces).missing_login_hint(inputs.cluster_id)
             raise Denied("cannot log in to the cluster", "the context has no crypto user", hint)
-        return logins.get(inputs.cluster_id, inputs.crypto_user or "")
+        return logins.get(inputs.cluster_id, user)
 
     def _build_plan(
         self, cluster: Cluster, access: AdminAccess, key: ReportedKey, repair: Step, owner: str | None

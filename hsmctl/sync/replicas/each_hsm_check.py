@@ -79,7 +79,7 @@ class ReadingsContradict(Unreachable):
 class ReplicaCliChecks(Service):
     """Lists the keys of each HSM of a cluster through cloudhsm-cli, and compares them."""
 
-    def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool) -> Report:
+    def check(self, cluster: Cluster, host: str | None, memory: Memory, deadline: float) -> Report:
         """Read every ACTIVE HSM, and those that differ once more. Keys that come or go meanwhile are left out.
 
         The report's observation can close earlier problems only if every HSM was read, which is not so while a DEGRADED
@@ -91,10 +91,9 @@ class ReplicaCliChecks(Service):
             host: The client host to use; None for one that serves the cluster.
             memory: The cluster's stored observations, which tell the age of keys and the problems that are open.
             deadline: The end of the time limit, on the monotonic clock.
-            may_prompt: Whether the operator may be asked for passwords.
         """
         report, made_at, keys_by_identity, cluster_key_listing = run_within(
-            lambda: self._read_and_compare(cluster, host, memory, deadline, may_prompt=may_prompt),
+            lambda: self._read_and_compare(cluster, host, memory, deadline),
             "the client host",
             clock=self.clock,
             deadline=deadline + 1,
@@ -124,7 +123,7 @@ class ReplicaCliChecks(Service):
         return users
 
     def _read_and_compare(
-        self, cluster: Cluster, host: str | None, memory: Memory, deadline: float, *, may_prompt: bool
+        self, cluster: Cluster, host: str | None, memory: Memory, deadline: float
     ) -> tuple[Report, Mapping[Identity, datetime], ListedKeys, ClusterKeyListing]:
         """List the cluster and each HSM, repeat what is doubtful, and compare the HSMs.
 
@@ -137,7 +136,7 @@ class ReplicaCliChecks(Service):
         hsms = sorted(cluster.active_hsms, key=lambda hsm: (hsm.zone, hsm.hsm_id))
         with self.connection.console.open(cluster.cluster_id, host) as console:
             addresses = _addresses(cluster, console)
-            listing_logins = self.use(KeyListings).logins(cluster.cluster_id, console.users(), may_prompt=may_prompt)
+            listing_logins = self.use(KeyListings).logins(cluster.cluster_id, console.users())
             run = _ListingRun(self, console.isolated(listing_logins.logins), listing_logins, addresses, deadline)
             cluster_listing = run.list_whole_cluster(console.host)
             logins = run.logins

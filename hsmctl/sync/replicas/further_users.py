@@ -18,6 +18,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import HsmctlError, Interrupted
 from hsmctl.base.evidence import Ok
 from hsmctl.base.fanout import FanOut, run_within
@@ -193,6 +194,7 @@ class FurtherUsers:
                 self._logins[cluster_id] = logins
             return self._logins[cluster_id]
 
+    @asking(Asking.CHECK)
     def _choose_logins(self, cluster_id: str, deadline: float) -> ListingLogins:
         """List the cluster's users with cloudhsm-cli, and return the logins of the further ones.
 
@@ -208,7 +210,7 @@ class FurtherUsers:
                 *(user.name for user in users),
                 *self._configured_further_users(cluster_id),
             } - self._own_users_of(cluster_id)
-        logins = self._listings.logins(cluster_id, users, may_prompt=True, only=wanted_users)
+        logins = self._listings.logins(cluster_id, users, only=wanted_users)
         left_out_users = {unlisted_user.user for unlisted_user in logins.left_out.unlisted} - self._own_users_of(
             cluster_id
         )

@@ -8,6 +8,7 @@ from support.host.memory_clients import ADMIN_PASSWORD, MemorySession
 from support.sync.applications import context_with_passwords, hold_keys, owned_key, stored_password
 from support.world import CLUSTER, HSMS, World
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import Interrupted, PinRefused, Unreachable
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.sync.listing.key_listing import KeyListings
@@ -34,8 +35,9 @@ def never_asked(prompt):
     raise AssertionError(f"asked for the {prompt}")
 
 
-def listed(world, context, ask=never_asked, **options):
-    return world.hsmctl(context, ask=ask).use(KeyListings).list(world.plane.clusters()[0], **options)
+def listed(world, context, ask=never_asked, occasions=Asking.NOTHING, **options):
+    with asking(occasions):
+        return world.hsmctl(context, ask=ask).use(KeyListings).list(world.plane.clusters()[0], **options)
 
 
 def test_each_key_is_listed_once_with_its_owner(world, tmp_path):
@@ -56,7 +58,9 @@ def test_a_user_without_a_stored_password_is_named_and_not_asked_for(world, tmp_
 def test_an_operator_is_asked_only_for_the_users_that_the_context_names(world, tmp_path):
     prompts = []
     context = context_with_passwords(tmp_path, crypto_users=("Payments",))
-    listing = listed(world, context, lambda prompt: prompts.append(prompt) or Secret(ADMIN_PASSWORD), may_prompt=True)
+    listing = listed(
+        world, context, lambda prompt: prompts.append(prompt) or Secret(ADMIN_PASSWORD), occasions=Asking.CHECK
+    )
     assert prompts == ["password of payments"]
     assert listing.scope.unlisted_users == ("billing",)
 
@@ -66,7 +70,7 @@ def test_ctrl_c_at_a_prompt_ends_the_listing(world, tmp_path):
         raise Interrupted(prompt, "interrupted")
 
     with pytest.raises(Interrupted):
-        listed(world, context_with_passwords(tmp_path, crypto_users=("payments",)), interrupt, may_prompt=True)
+        listed(world, context_with_passwords(tmp_path, crypto_users=("payments",)), interrupt, occasions=Asking.CHECK)
 
 
 def test_kmsuser_is_not_logged_in_although_its_first_password_is_stored(world, tmp_path):
@@ -125,7 +129,7 @@ def test_a_program_that_may_open_a_dialog_is_not_asked_again_after_a_refusal(wor
 def test_a_refused_typed_password_is_not_asked_for_again(world, tmp_path):
     context = context_with_passwords(tmp_path, crypto_users=("payments",))
     answers = [ADMIN_PASSWORD, "mistyped password"]
-    listing = listed(world, context, lambda _: Secret(answers.pop()), may_prompt=True)
+    listing = listed(world, context, lambda _: Secret(answers.pop()), occasions=Asking.CHECK)
     assert isinstance(listing.errors["payments"], PinRefused)
 
 

@@ -329,10 +329,10 @@ def test_the_few_counts_of_a_new_hsm_do_not_keep_a_healthy_one(seed):
         assert removed.code == ExitCode.OK, removed.err
 
 
-def test_without_a_stored_password_a_silent_hsm_stays_until_the_others_were_checked():
+def test_without_a_password_a_silent_hsm_that_has_missed_no_key_can_go():
     with playing("plain", falls_silent) as scene:
         scene.machine.context = replace(scene.machine.context, user="", crypto_users=(), password=None)
-        assert "no sync check has covered" in delete(scene, "hsm remove").err
+        assert delete(scene, "hsm remove").code == ExitCode.OK
 
 
 def test_an_hsm_that_aws_could_not_create_does_not_keep_the_cluster_from_being_restored():

@@ -133,10 +133,12 @@ def test_without_a_stored_login_an_earlier_check_counts_until_a_later_one_passes
     assert planned(world, world.context, line).code == 0
 
 
-def test_an_earlier_check_that_found_an_hsm_only_lacking_a_key_stops_nothing(world):
+def test_an_earlier_listing_does_not_vouch_for_an_hsm_that_lacks_a_key(world):
     lacks_a_key(world)
     hsmctl(world, "sync", "check", context=world.context)
-    assert planned(world, world.context, f"hsm remove {SICK} {UNEQUAL}").code == 0
+    refused = planned(world, world.context, f"hsm remove {SICK} {UNEQUAL}")
+    assert refused.code == ExitCode.CONFLICT
+    assert "cannot list the keys of crypto_user" in refused.out
 
 
 def test_a_new_check_does_not_clear_the_keys_of_another_user(world, stored):

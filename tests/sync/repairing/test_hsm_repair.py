@@ -864,11 +864,9 @@ def test_a_failure_that_the_plan_did_not_name_needs_a_new_plan(incident):
     incident.assert_repaired(incident.repair())
 
 
-def test_without_a_stored_password_a_dead_hsm_stays_until_a_check(incident):
+def test_without_a_password_a_dead_hsm_that_has_missed_no_key_is_replaced(incident):
     incident.machine.context = replace(incident.machine.context, user="", crypto_users=(), password=None)
     incident.die()
-    incident.assert_stopped(incident.repair(), "no stored login", bought=1)
-    incident.run("sync check orders")
     incident.assert_repaired(incident.repair())
 
 

@@ -106,6 +106,11 @@ class RemovalDecision:
         return unlisted_owners(self.evidence, self.observations, self.now)
 
     @cached_property
+    def owners_unlisted_now(self) -> tuple[str, ...] | None:
+        """The same, but a search relies on no earlier listing: a key may have been created since."""
+        return unlisted_owners(self.evidence, self.observations if self.searched is None else (), self.now)
+
+    @cached_property
     def hsms(self) -> list[LeavingHsm]:
         """The HSMs that are deleted."""
         return [LeavingHsm(self, hsm_id, counts) for hsm_id, counts in sorted(self.counts.items())]
@@ -170,8 +175,9 @@ class LeavingHsm:
             says = f"{hsm_id} counts more keys{of_owners} than an HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         yield from self._hidden_copies()
-        if owners is not None and self.has_missed_key:
-            says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(owners)}"
+        unseen_owners = self.decision.owners_unlisted_now
+        if unseen_owners is not None and self.has_missed_key:
+            says = f"{hsm_id} has already missed a key, and hsmctl cannot list the keys of {owner_names(unseen_owners)}"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
         if self.extra_users:
             yield CopyAtRisk("", f"{hsm_id} last counted more users than any HSM that remains", is_user=True)
@@ -228,7 +234,8 @@ class LeavingHsm:
         """Whether it lacks a listed key, only the keys of KMS are unlisted, and it has as many of these as the rest."""
         decision = self.decision
         was_read = self.is_silent or decision.evidence.keys is None or not decision.obstacle
-        return decision.unlisted_owners == (KMS_USER,) and bool(self._lacked_keys) and was_read and self.unlisted.agree
+        only_kms_is_unlisted = decision.owners_unlisted_now == (KMS_USER,)
+        return only_kms_is_unlisted and bool(self._lacked_keys) and was_read and self.unlisted.agree
 
     @property
     def has_equal_counts(self) -> bool:

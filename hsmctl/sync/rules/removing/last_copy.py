@@ -75,6 +75,8 @@ class RemovalRisks:
     """Whether a refusal may be due only to the few counts that a new HSM of a busy cluster has."""
     password_command: str = ""
     """The command that says where the passwords of `owners_to_list` are."""
+    asks_for_passwords: bool = False
+    """Whether a leaving HSM has missed a key, so that a plan at a terminal asks every owner."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -202,7 +204,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     has_unlisted = any(copy.is_unlisted for copy in risks.copies)
     if has_unlisted and risks.password_command:  # that also lets the counts show where a listed key is
-        repairs.append("let hsmctl list those keys: " + risks.password_command)
+        typing = "type the passwords at a terminal, or " if risks.asks_for_passwords else ""
+        repairs.append(f"{typing}let hsmctl list those keys: " + risks.password_command)
     elif len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     if repairs:
