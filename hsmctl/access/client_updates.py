@@ -20,6 +20,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, certificate_steps
+from hsmctl.access.reach_check import with_check_of_deletion
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
@@ -231,7 +232,7 @@ class ClientUpdates(Service):
             impact=Impact.REPLACES,
             checks=checked_by_step,
             reasons={ALLOW_STALE: "allow_failure"},
-            upgrade=_without_reason,
+            upgrade=_upgraded_update,
         )
         runners = {**playbook.runners, AccessAction.UPDATE_CLIENTS: update}
         for action in _LAST_ACTIONS:
@@ -613,8 +614,13 @@ def _update_step(names: Sequence[str], leaving_ids: tuple[str, ...]) -> Step:
     )
 
 
-def _without_reason(step: Step, _: Plan) -> Step:
-    """Drop the plan's reason from an update: it was given for hosts that the step leaves out, not for a new failure."""
+def _upgraded_update(step: Step, plan: Plan) -> Step:
+    """Return an update that takes no address from a client that needs the HSM.
+
+    It drops the plan's reason, which was given for hosts that the step leaves out, not for a new failure.
+    """
+    if UpdateInputs.of(step.inputs).leaving:
+        step = with_check_of_deletion(step, plan)
     return replace(step, inputs={**step.inputs, "allow_failure": ""})
 
 

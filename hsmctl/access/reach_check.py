@@ -1,20 +1,19 @@
-"""Keeps plans from deleting the only HSM that a client reaches, and warns of new HSMs that a client cannot reach.
+"""Keeps plans from deleting an HSM that a client needs, and warns of new HSMs that a client cannot reach.
 
-`ClientPathReader` finds out which HSMs and zones each client reaches (a `ClientPath`), and this file adds the result to
-the plans.
-
-The precondition is `no_client_cut_off`. It fails if a client's best path to the HSMs that stay is worse than its best
-path to those that are deleted, where reachable is better than unknown, and unknown better than blocked.
+What a client reaches (a `ClientPath`) is judged by AWS's paths and by a connection from its host. That is done for the
+plan, before the hosts lose the addresses of the leaving HSMs, and before each deletion. The precondition is
+`no_client_cut_off`. Failed HSMs count neither before nor after, and a replacement is no HSM that a client had.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, partial
+from functools import partial
+from itertools import takewhile
 
-from hsmctl.aws.cluster import Cluster
+from hsmctl.aws.cluster import Cluster, HsmState
 from hsmctl.base.command import Command
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook
@@ -22,14 +21,26 @@ from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import StepResults
 from hsmctl.change.rules.plan import Plan, Precondition, Step
+from hsmctl.cluster.key_availability import KeyAvailability
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.hsm_steps import HsmCreation, remaining_deletions
+from hsmctl.cluster.rules.hsm_steps import HsmCreation, hsm_deletions, remaining_deletions
 from hsmctl.cluster.rules.safety_checks import existing_hsms, has_keys
-from hsmctl.cluster.rules.staying import staying_hsms
+from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.connection import Service
+from hsmctl.net.client_connections import ClientConnections
 from hsmctl.net.client_paths import ClientPathReader
-from hsmctl.net.rules.last_path import ClientPath, no_client_cut_off
+from hsmctl.net.rules.last_path import (
+    NO_HSM_WAIVER,
+    ONE_HSM_WAIVER,
+    AffectedClients,
+    ClientPath,
+    left_with_one,
+    no_client_cut_off,
+    with_connections,
+)
+from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.rules.advice.left_over import left_over_hsms
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,10 +49,14 @@ class _ReachInputs(Inputs):
 
     leaving: tuple[str, ...]
     """The HSM of the step, and those that later steps delete."""
+    had_two: tuple[str, ...] | None = None
+    """The clients that reached two HSMs before the plan added one."""
+    outage_reason: str | None = None
+    """What the operator has given for `--allow-outage`, even if no check needed that."""
 
 
 class ReachCheck(Service):
-    """Checks the clients' network paths when a change of HSMs is planned, and again before each deletion."""
+    """Checks what the clients reach when a change of HSMs is planned, and again before it takes an HSM from them."""
 
     def blocked_zones(self, cluster: Cluster) -> Mapping[str, int]:
         """Count for each zone the clients that could not reach a new HSM there."""
@@ -50,12 +65,12 @@ class ReachCheck(Service):
     def add_reach_check(self, plan: Plan, waivers: Waivers) -> Plan:
         """Add the check to each deletion of the plan, and a warning for each new HSM that a client cannot reach.
 
-        The check is that no client loses its last reachable HSM. It is judged for the end of the plan: all of its
-        deletions count as done, and so do the HSMs that it creates before the step. The step stores only the HSMs that
-        are still to be deleted at that point, for repeating the check just before it runs.
+        It is judged for the end of the plan: all of its deletions count as done, and so do the HSMs that it creates
+        before the step. The step stores only the HSMs that are still to be deleted at that point, for repeating the
+        check just before it runs.
 
         Args:
-            waivers: The operator's reasons for overriding safety checks; the one for `SafetyCheck.REACH` applies.
+            waivers: The operator's reasons for overriding safety checks; those for `REACH` and `SIZE` apply.
         """
         cluster = self.account.cluster(plan.cluster_id or "")
         new_zones = _new_zones(plan.steps)
@@ -65,16 +80,22 @@ class ReachCheck(Service):
             paths = self._paths_to_all_zones(cluster)
         else:
             paths = self.use(ClientPathReader).read_paths(cluster)
-        all_leaving = [hsm_id for step in plan.steps for hsm_id in _leaving_hsm_ids(step, plan)]
-        staying_ids = cache(partial(self._staying_ids, cluster, all_leaving))
-        steps = list(plan.steps)
-        for index, step in enumerate(plan.steps):
-            leaving = _leaving_hsm_ids(step, plan)
-            zones = _new_zones(plan.steps[:index])
-            if paths and leaving and _needs_check(cluster, all_leaving, zones):
-                check = no_client_cut_off(cluster.cluster_id, paths, all_leaving, staying_ids(), zones)
-                steps[index] = _with_check(step, check.waived_by(waivers.get(SafetyCheck.REACH, "")), leaving)
-        return replace(plan, steps=tuple(steps), warnings=(*plan.warnings, *_zone_warnings(cluster, paths, new_zones)))
+        plan = replace(plan, warnings=(*plan.warnings, *_zone_warnings(cluster, paths, sorted({*new_zones}))))
+        leaving = tuple(deletion.hsm for deletion in hsm_deletions(plan.steps))
+        zones = _new_zones(takewhile(lambda step: not _leaving_hsm_ids(step, plan), plan.steps))
+        if not paths or not _needs_check(cluster, leaving, zones):
+            return plan
+        life = self._life(cluster)
+        paths = self._tested(cluster, paths, leaving, life)
+        inputs = _ReachInputs(
+            leaving=leaving,
+            had_two=tuple(path.client for path in paths if path.may_have_two) if zones else None,
+            outage_reason=waivers.get(SafetyCheck.SIZE),
+        )
+        check = self._check(cluster, paths, inputs, life, new_zones=zones)
+        if check.waiver == NO_HSM_WAIVER:
+            check = check.waived_by(waivers.get(SafetyCheck.REACH, ""))
+        return replace(plan, steps=tuple(_with_check(step, plan, check, inputs) for step in plan.steps))
 
     def added_to(self, playbook: Playbook) -> Playbook:
         """Return the playbook, extended to repeat this check and to add it to every deletion that lacks it.
@@ -91,21 +112,98 @@ class ReachCheck(Service):
         return self.account.read_once(("paths to all zones", cluster.cluster_id), read)
 
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
-        """Repeat the check just before a deletion, with the HSMs and paths as they are now.
+        """Repeat the check with the HSMs and paths as they are now; those that earlier steps have created exist.
 
-        It passes without reading any path if the operator has waived it, or if it is no longer needed. HSMs that
-        earlier steps have created exist by now, so no planned zones are counted.
+        An override holds for the clients that the plan has named. Earlier releases stored no names, and so it holds
+        for all.
         """
         cluster = self.account.cluster(results["cluster_id"])
-        leaving = _ReachInputs.of(planned.inputs).leaving
-        if planned.waived or not _needs_check(cluster, leaving, ()):
+        inputs = _ReachInputs.of(planned.inputs)
+        accepted = AffectedClients.of(planned.inputs).hosts
+        if (planned.waived and not accepted) or not _needs_check(cluster, inputs.leaving, ()):
             return replace(planned, holds=True)
         paths = self.use(ClientPathReader).read_paths(cluster)
-        return no_client_cut_off(cluster.cluster_id, paths, leaving, self._staying_ids(cluster, leaving))
+        if planned.waived and planned.waiver == NO_HSM_WAIVER:
+            paths = [path for path in paths if path.client not in accepted]
+        elif planned.waived:
+            inputs = replace(inputs, outage_reason=planned.waived)
+        if not paths:
+            return replace(planned, holds=True)
+        life = self._life(cluster)
+        paths = self._tested(cluster, paths, inputs.leaving, life)
+        return self._check(cluster, paths, inputs, life, own_ids={*results.values()})
 
-    def _staying_ids(self, cluster: Cluster, leaving: Sequence[str]) -> list[str]:
+    def _life(self, cluster: Cluster) -> HsmLife:
+        """Return the signs of life. Only a host can show that of an HSM without metrics."""
         life = self.use(SafetyChecks).failures(cluster)
-        return [hsm.hsm_id for hsm in staying_hsms(cluster, leaving, life.lifeless_ids)]
+        return self.use(SafetyChecks).life(cluster) if life.doubtful_ids else life
+
+    def _tested(
+        self, cluster: Cluster, paths: Sequence[ClientPath], leaving: Collection[str], life: HsmLife
+    ) -> list[ClientPath]:
+        """Return the paths to the HSMs that have not failed, with a connection from each host if one of them leaves."""
+        working = staying_hsms(cluster, (), life.failed_ids)
+        idle_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm not in working}
+        paths = [path.without(idle_ids) for path in paths]
+        if idle_ids.issuperset(leaving):
+            return paths
+        connections = self.use(ClientConnections).paths(replace(cluster, hsms=tuple(working)), self._hosts(paths))
+        return [
+            with_connections(path, connections[path.client]) if path.client in connections else path for path in paths
+        ]
+
+    def _hosts(self, paths: Iterable[ClientPath]) -> list[str]:
+        """Return those of the clients on which hsmctl can run programs."""
+        names = self.connection.clients.names()
+        return [path.client for path in paths if path.client in names]
+
+    def _check(
+        self,
+        cluster: Cluster,
+        paths: Sequence[ClientPath],
+        inputs: _ReachInputs,
+        life: HsmLife,
+        *,
+        new_zones: Sequence[str] = (),
+        own_ids: Collection[str] = (),
+    ) -> Precondition:
+        """Return the check, with `--allow-outage` applied.
+
+        Args:
+            new_zones: The zone of each HSM that the plan is still to create before it deletes any.
+            own_ids: Includes the ids of the HSMs that it has created.
+        """
+        leaving = inputs.leaving
+        zones = [*new_zones, *(hsm.zone for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS)]
+        staying_ids = [hsm.hsm_id for hsm in staying_hsms(cluster, leaving, life.lifeless_ids)]
+        short = left_with_one(paths, leaving, staying_ids, zones)
+        content: set[str] = set()
+        if short_paths := [path for path in paths if path.client in short]:
+            replacement_ids = self._replacement_ids(cluster, leaving, own_ids)
+            content = {path.client for path in short_paths if not path.without(replacement_ids).may_have_two}
+            content.difference_update(inputs.had_two or ())
+            content |= self.use(KeyAvailability).hosts_without_check(cluster, self._hosts(short_paths))
+        check = no_client_cut_off(cluster.cluster_id, paths, leaving, staying_ids, zones, content)
+        return check.waived_by(inputs.outage_reason or "") if check.waiver == ONE_HSM_WAIVER else check
+
+    def _replacement_ids(self, cluster: Cluster, leaving: Collection[str], own_ids: Collection[str]) -> set[str]:
+        """Return the HSMs that take the place of leaving ones: this operation's, an earlier repair's, or AWS's."""
+        situation = self.use(EvidenceChecks).stored_situation(cluster)
+        bought_ids = {*own_ids, *(purchase.hsm_id for purchase in situation.purchases if purchase.faulty_id in leaving)}
+        left_overs = left_over_hsms(situation, cluster.active_hsms)
+        return {
+            *(hsm.hsm_id for hsm in cluster.hsms if bought_ids.intersection(situation.roster.line_of(hsm.hsm_id))),
+            *(left_over.successor.hsm_id for left_over in left_overs if left_over.hsm.hsm_id in leaving),
+        }
+
+
+def with_check_of_deletion(step: Step, plan: Plan) -> Step:
+    """Return a step that takes addresses from the hosts, with the check of the plan's first deletion."""
+    if any(check.key == SafetyCheck.REACH for check in step.preconditions):
+        return step
+    deletion = next(step for step in plan.steps if _leaving_hsm_ids(step, plan))
+    checks = (check for check in _add_missing_check(deletion, plan).preconditions if check.key == SafetyCheck.REACH)
+    return replace(step, preconditions=(*step.preconditions, next(checks)))
 
 
 def _needs_check(cluster: Cluster, leaving: Sequence[str], new_zones: Sequence[str]) -> bool:
@@ -126,13 +224,13 @@ def _leaving_hsm_ids(step: Step, plan: Plan) -> tuple[str, ...]:
     return tuple(deletion.hsm for deletion in remaining_deletions(step, plan))
 
 
-def _new_zones(steps: Sequence[Step]) -> list[str]:
-    """Return the zones in which these steps create an HSM with a new address.
+def _new_zones(steps: Iterable[Step]) -> list[str]:
+    """Return the zone of each HSM that these steps create with a new address.
 
     A creation that prescribes the HSM's IP address (`address`) does not count.
     """
     creations = (HsmCreation.of(step.inputs) for step in steps if step.action == ClusterAction.CREATE_HSM)
-    return sorted({creation.zone for creation in creations if not creation.address})
+    return [creation.zone for creation in creations if not creation.address]
 
 
 def _zone_warnings(cluster: Cluster, paths: Sequence[ClientPath], zones: Sequence[str]) -> Iterator[str]:
@@ -145,9 +243,11 @@ def _zone_warnings(cluster: Cluster, paths: Sequence[ClientPath], zones: Sequenc
             yield f"{names} will not reach a new HSM in {zone}: {why}; for the fix see " + explain
 
 
-def _with_check(step: Step, check: Precondition, leaving: tuple[str, ...]) -> Step:
-    stored_check = replace(check, inputs=_ReachInputs(leaving=leaving).stored())
-    return replace(step, preconditions=(*step.preconditions, stored_check))
+def _with_check(step: Step, plan: Plan, check: Precondition, inputs: _ReachInputs) -> Step:
+    """Return a deletion with the check, and any other step unchanged."""
+    if leaving := _leaving_hsm_ids(step, plan):
+        return replace(step, preconditions=(*step.preconditions, check.with_inputs(replace(inputs, leaving=leaving))))
+    return step
 
 
 def _add_missing_check(step: Step, plan: Plan) -> Step:
@@ -155,4 +255,4 @@ def _add_missing_check(step: Step, plan: Plan) -> Step:
 
     With no paths, the check holds for now. It only makes `_recheck` read the paths just before the deletion.
     """
-    return _with_check(step, no_client_cut_off(plan.target, (), (), ()), _leaving_hsm_ids(step, plan))
+    return _with_check(step, plan, no_client_cut_off(plan.target, (), (), ()), _ReachInputs(leaving=()))

@@ -7,7 +7,7 @@ reports it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Ok
@@ -34,6 +34,13 @@ class KeyAvailability(Service):
             hosts = self.connection.host_names(cluster, clients.names())
             outcomes = fan_out(hosts, clients.inspect, clock=self.clock)
             self.remember(cluster, [outcome.value for _, outcome in outcomes if isinstance(outcome, Ok)])
+
+    def hosts_without_check(self, cluster: Cluster, hosts: Sequence[str]) -> set[str]:
+        """Return those of the hosts that are known to use the cluster's keys through one HSM."""
+        outcomes = fan_out(hosts, self.connection.clients.inspect, clock=self.clock)
+        states = (outcome.value for _, outcome in outcomes if isinstance(outcome, Ok))
+        readable = (state for state in states if all(component.configuration for component in state.components))
+        return {state.host for state in readable if not _components_with_availability_check(state, cluster)}
 
     def remember(self, cluster: Cluster, states: Iterable[ClientState]) -> None:
         """Store for each of these hosts whether it refuses keys."""

@@ -67,12 +67,18 @@ class ClientPathReader(Service):
                         blocked_zones[zone] = why
             for probe in failed_probes:
                 hsm_id = successors[probe].hsm_id if probe in successors else probe.hsm_id
-                if probe.client == entry.name and hsm_id in paths_by_hsm:
+                if probe.client == entry.name and hsm_id in paths_by_hsm and not paths_by_hsm[hsm_id].is_blocked:
                     paths_by_hsm[hsm_id] = _path_from_failed_probe(probe)
             # Why the client's network was not read completely; empty if it was.
             unchecked = unknown_path.why if client else _NO_SOURCE.why
             paths.append(
-                ClientPath(client=entry.name, ways=paths_by_hsm, blocked_zones=blocked_zones, unchecked=unchecked)
+                ClientPath(
+                    client=entry.name,
+                    ways=paths_by_hsm,
+                    blocked_zones=blocked_zones,
+                    has_source=client is not None,
+                    unchecked=unchecked,
+                )
             )
         return paths
 
@@ -147,4 +153,5 @@ def _why_blocked(pairs: Sequence[PairResult]) -> str:
 
 
 def _path_from_failed_probe(probe: PastProbe) -> PathToHsm:
-    return PathToHsm(NetVerdict.BLOCKED, f"the last connection test to {probe.hsm_id} failed: {probe.why}")
+    why = f"the last connection test to {probe.hsm_id} failed: {probe.why}"
+    return PathToHsm(NetVerdict.BLOCKED, why, is_from_memory=True)

@@ -38,14 +38,15 @@ class HostProbes(Service):
         *,
         deadline: float,
         method: ProbeMethod = ProbeMethod.CHANNEL,
+        stores: bool = True,
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
-        """Probe every HSM from every client, store the results, and yield each as it arrives."""
+        """Probe every HSM from every client, and yield each result as it arrives. It `stores` them for `status`."""
         families = dict.fromkeys(clients, frozenset({4, 6}))
         if any(hsm.address and hsm.address6 for hsm in cluster.hsms):
             families = self._used_families(cluster, clients, deadline)
         targets = {client: probe_targets(cluster, ports, families[client]) for client in clients}
         yield from self.use(NetProbes).probe_each(
-            targets, deadline=deadline, method=method, cluster_id=cluster.cluster_id
+            targets, deadline=deadline, method=method, cluster_id=cluster.cluster_id, stores=stores
         )
 
     def _used_families(self, cluster: Cluster, clients: Sequence[str], deadline: float) -> dict[str, frozenset[int]]:

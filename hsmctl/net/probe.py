@@ -58,7 +58,7 @@ class NetProbes(Service):
         return self.probe_each(dict.fromkeys(clients, targets), deadline=deadline, method=method, cluster_id=cluster_id)
 
     def probe_each(
-        self, targets: _TargetsByClient, *, deadline: float, method: ProbeMethod, cluster_id: str
+        self, targets: _TargetsByClient, *, deadline: float, method: ProbeMethod, cluster_id: str, stores: bool = True
     ) -> Iterator[tuple[ProbePair, Outcome[ProbeResult]]]:
         """Like `probe`, but each client has targets of its own."""
         if not any(targets.values()):
@@ -75,7 +75,7 @@ class NetProbes(Service):
                     results.append(result)
                     yield result
             finally:  # also what arrived before an interruption
-                if cluster_id:
+                if cluster_id and stores:
                     self._store(cluster_id, results)
 
     def _store(self, cluster_id: str, results: Sequence[tuple[ProbePair, Outcome[ProbeResult]]]) -> None:
@@ -135,15 +135,15 @@ class NetProbes(Service):
     def _prober(self, cluster_id: str) -> TlsProber:
         """Return a prober that trusts this cluster's customer CA.
 
-        If all clusters of the context have the same settings, one shared prober serves them all.
+        One shared prober serves all clusters that have the context's.
         """
         from hsmctl.net.io.probe import TlsProber  # cryptography takes long to load
 
-        if not differs_by_cluster(self.context):
+        customer_ca = self.context.customer_ca
+        if differs_by_cluster(self.context):
+            customer_ca = self.connection.context_of(cluster_id).customer_ca if cluster_id else None
+        if customer_ca == self.context.customer_ca:
             return self.use(TlsProber)
-        customer_ca = None
-        if cluster_id:
-            customer_ca = self.connection.context_of(cluster_id).customer_ca
         return TlsProber(self.clock, customer_ca)
 
     def _probe_by_channel(

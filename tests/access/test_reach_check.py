@@ -1,23 +1,29 @@
-"""Removing the only HSM that a client reaches needs a waiver, and new HSMs go where the clients reach them."""
+"""Each client keeps the HSMs that it needs, and new HSMs go where the clients reach them."""
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
 from support.cluster.plan_world import run
 from support.command_run import hsmctl
+from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
+from support.model.timeline import HOUR, MINUTE
+from support.net.probing_host import ProbingHost
 from support.state.remembered import keep
 from support.world import CLUSTER, HSMS, NOW, SilentNetwork
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.access.reach_check import ReachCheck
-from hsmctl.aws.cluster import ClusterState
+from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Conflict, Denied, ExitCode
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.last_path import ClientPath, PathToHsm, no_client_cut_off, with_connections
 from hsmctl.net.rules.past_probe import PastProbe
 
 REACHED, OTHER, BLOCKED = HSMS
@@ -66,6 +72,7 @@ def test_a_plan_without_the_check_is_checked_when_it_runs(world, tmp_path):
     ("denied", "says"), [(False, "cannot check that app1 will still reach an HSM"), (True, "not checked for app1")]
 )
 def test_a_failed_read_refuses_and_a_missing_permission_is_named(world, denied, says):
+    world.prober = ProbingHost()
     read = world.network.read
     failure = NetworkFailure(action="ec2:DescribeSubnets", why="no answer", denied=denied)
     world.network.read = lambda query: failure if query.kind is NetworkKind.SUBNETS else read(query)
@@ -75,10 +82,13 @@ def test_a_failed_read_refuses_and_a_missing_permission_is_named(world, denied, 
 
 
 def test_a_permission_that_is_lost_after_the_plan_is_named(world, tmp_path, caplog):
+    world.prober = ProbingHost()
+    world.prober.answer = ProbeAnswer.OPEN_TLS_SERVER
     connection = world.hsmctl(world.context, folder=tmp_path)
     plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [BLOCKED], {})
     plan = connection.use(ReachCheck).add_reach_check(plan, {})
     world.network.read = SilentNetwork().read
+    world.prober.answer = None
     run(connection, plan.with_waivers({"--allow-outage": "test", "--allow-single-az": "test"}))
     assert "could not check again that no client is known to need" in caplog.text
 
@@ -87,6 +97,7 @@ def test_refused_credentials_are_no_missing_permission(world, tmp_path):
     def refuse():
         raise Denied("AWS credentials", "they have expired")
 
+    world.prober = ProbingHost()
     connection = world.hsmctl(world.context, folder=tmp_path)
     plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [BLOCKED], {})
     connection.account.caller = refuse
@@ -96,6 +107,7 @@ def test_refused_credentials_are_no_missing_permission(world, tmp_path):
 
 def test_a_failed_connection_test_counts_for_a_client_without_a_source(world):
     world.source = ""
+    world.prober = ProbingHost()
     line = f"hsm remove {REACHED} {SMALL}"
     assert "not checked for app1" in planned(world, line).out
     probe = PastProbe(
@@ -112,6 +124,7 @@ def test_a_failed_connection_test_counts_for_the_successor_of_its_hsm(world, tmp
 
     world.source = ""
     world.consoles.cluster.connected = {REACHED}
+    world.prober = ProbingHost()
     probe = PastProbe(
         client="app1", hsm_id=BLOCKED, address="10.0.3.10", at=NOW, verdict=NetVerdict.BLOCKED, answer="", why="lost"
     )
@@ -178,3 +191,244 @@ def test_the_last_hsm_is_deleted_although_a_client_reaches_it(world, tmp_path):
     words = f"cluster scale --to 0 {SMALL} --confirm {CLUSTER[-6:]}".split()
     hsmctl(world, *words, context=world.context, folder=tmp_path)
     assert not world.plane.held[CLUSTER].active_hsms
+
+
+OPEN = PathToHsm(NetVerdict.REACHABLE)
+SHUT = PathToHsm(NetVerdict.BLOCKED, "no route")
+UNKNOWN = PathToHsm(NetVerdict.UNKNOWN, "an appliance is on the way")
+UNREAD = replace(UNKNOWN, has_failed=True)
+REMEMBERED = replace(SHUT, is_from_memory=True)
+
+
+def path_of(*ways, client="app1", **more):
+    return ClientPath(client=client, ways=dict(zip("abc", ways, strict=True)), blocked_zones={}, **more)
+
+
+@pytest.mark.parametrize(
+    ("path", "waiver"),
+    [
+        pytest.param(path_of(OPEN, OPEN, OPEN), None, id="it keeps two"),
+        pytest.param(path_of(OPEN, OPEN, SHUT), "--allow-outage", id="it loses its second"),
+        pytest.param(path_of(OPEN, SHUT, SHUT), "--allow-unreachable", id="it loses its last"),
+        pytest.param(path_of(SHUT, OPEN, SHUT), None, id="it keeps its only one"),
+        pytest.param(path_of(UNKNOWN, UNKNOWN, SHUT), "--allow-outage", id="it may have had two"),
+        pytest.param(path_of(OPEN, OPEN, UNKNOWN), None, id="it may keep two"),
+        pytest.param(path_of(OPEN, OPEN, UNREAD), "--allow-outage", id="a read has failed"),
+        pytest.param(path_of(UNKNOWN, UNKNOWN, REMEMBERED, untested="down"), None, id="its host is down"),
+        pytest.param(path_of(OPEN, OPEN, SHUT, untested="down"), "--allow-outage", id="AWS judges a stopped host"),
+    ],
+)
+def test_what_a_deletion_needs_of_a_client(path, waiver):
+    check = no_client_cut_off(CLUSTER, [path], ["a"], ["b", "c"])
+    assert (None if check.holds else check.waiver) == waiver
+
+
+def test_the_loss_of_a_last_hsm_also_names_who_loses_a_second():
+    paths = [path_of(OPEN, SHUT, SHUT), path_of(OPEN, OPEN, SHUT, client="app2")]
+    assert no_client_cut_off(CLUSTER, paths, ["a"], ["b", "c"]).problem.endswith("app2 would reach only one")
+
+
+@pytest.mark.parametrize(
+    ("by_aws", "by_host", "judged"),
+    [
+        pytest.param((OPEN, OPEN, SHUT), (OPEN, SHUT, OPEN), (OPEN, SHUT, SHUT), id="either can block"),
+        pytest.param((UNKNOWN, UNKNOWN, REMEMBERED), (OPEN,) * 3, (OPEN,) * 3, id="a connection beats a memory"),
+        pytest.param((SHUT,) * 3, (OPEN, OPEN, SHUT), (OPEN, OPEN, SHUT), id="the source is wrong"),
+        pytest.param((OPEN, OPEN, SHUT), (SHUT,) * 3, (OPEN, OPEN, SHUT), id="the host connects to none"),
+        pytest.param((OPEN,) * 3, (OPEN, OPEN, UNKNOWN), (OPEN,) * 3, id="a test has no result"),
+        pytest.param((UNREAD,) * 3, (OPEN, OPEN, SHUT), (UNREAD, UNREAD, SHUT), id="a host is not its whole source"),
+    ],
+)
+def test_aws_and_the_host_judge_together(by_aws, by_host, judged):
+    assert with_connections(path_of(*by_aws), path_of(*by_host).ways).ways == path_of(*judged).ways
+
+
+class Site:
+    """A cluster whose second host has a firewall that AWS does not know of. The first host reaches every HSM."""
+
+    def __init__(self, team):
+        self.team = team
+        self.cluster = team.orders
+        self.first_ids = list(team.orders.hsms)
+        self.host = team.hosts[SECOND_HOST]
+        self.laptop = Member(team, "laptop")
+        self.admits = lambda hsm_id: True
+        self.refusal = ProbeAnswer.TIMED_OUT
+        self._probe = self.laptop.prober.probe
+        self.laptop.prober.probe = self._probe_through_firewall
+
+    def admit_only(self, *places):
+        self.admits = [self.first_ids[place] for place in places].__contains__
+
+    def run(self, line):
+        return self.laptop.run(f"{line} --confirm {self.cluster.cluster_id[-6:]}")
+
+    def on_first(self, verb, options=""):
+        return self.run(f"hsm {verb} {self.first_ids[0]} --update-clients {options}")
+
+    def resume(self, options=""):
+        (operation_id,) = self.team.cloud.open_operations
+        return self.run(f"operation resume {operation_id} {options}")
+
+    def after_the_plan(self, event):
+        self.team.cloud.after_record = lambda kind, _: kind == "operation-started" and event()
+
+    def _probe_through_firewall(self, host, target, deadline):
+        if host.true is self.host and not self.admits(target.hsm_id):
+            return ProbeResult(target=target, answer=self.refusal)
+        return self._probe(host, target, deadline)
+
+
+@contextmanager
+def site_of(size):
+    with working_team(shares_state=False) as team:
+        for hsm_id in list(team.orders.hsms)[size:]:
+            team.cloud.start_deletion(team.orders.cluster_id, hsm_id)
+        team.cloud.timeline.sleep(2 * HOUR)
+        yield Site(team)
+
+
+@pytest.mark.parametrize("refusal", [ProbeAnswer.TIMED_OUT, ProbeAnswer.OPEN_NO_TLS])
+def test_a_removal_leaves_no_host_with_one_hsm(refusal):
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.refusal = refusal
+        refused = site.on_first("remove")
+        assert refused.code == ExitCode.CONFLICT
+        assert f"{SECOND_HOST} would reach only one HSM" in refused.err
+
+
+@pytest.mark.parametrize(
+    ("places", "option", "code"),
+    [
+        ((0, 1), "--allow-outage", ExitCode.OK),
+        ((0, 1), "--allow-unreachable", ExitCode.CONFLICT),
+        ((0,), "--allow-outage", ExitCode.CONFLICT),
+        ((0,), "--allow-unreachable", ExitCode.OK),
+    ],
+)
+def test_each_override_allows_its_own_loss(places, option, code):
+    with site_of(3) as site:
+        site.admit_only(*places)
+        assert site.on_first("remove", f"{option} test").code == code
+
+
+def test_a_host_without_the_availability_check_needs_one_hsm():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.host.faults.add("no availability check")
+        assert site.on_first("remove").code == ExitCode.OK
+
+
+def test_a_host_whose_settings_cannot_be_read_needs_two_hsms():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.host.faults.add("no availability check")
+        site.laptop.lacks.add("the library's files")
+        assert "would reach only one HSM" in site.run(f"hsm remove {site.first_ids[0]}").err
+
+
+def test_a_replacement_that_a_host_misses_takes_neither_the_old_hsm_nor_its_address():
+    with site_of(2) as site:
+        site.admit_only(0, 1)
+        addresses = site.host.addresses
+        stopped = site.on_first("replace")
+        assert f"{SECOND_HOST} would reach only one HSM" in stopped.err
+        assert site.first_ids[0] in site.cluster.hsms
+        assert site.host.addresses == addresses
+
+
+def test_a_replacement_goes_on_once_the_path_is_open():
+    with site_of(2) as site:
+        site.admit_only(0, 1)
+        site.on_first("replace")
+        site.admits = lambda hsm_id: True
+        assert site.resume().code == ExitCode.OK
+
+
+def test_a_replacement_goes_on_with_the_override():
+    with site_of(2) as site:
+        site.admit_only(0, 1)
+        site.on_first("replace")
+        assert site.resume("--allow-outage test").code == ExitCode.OK
+
+
+def test_a_deletion_without_an_update_tests_the_hosts_too():
+    with site_of(2) as site:
+        site.admit_only(0, 1)
+        assert "would reach only one HSM" in site.run(f"hsm replace {site.first_ids[0]}").err
+
+
+def test_a_replacement_is_no_hsm_that_a_host_had():
+    with site_of(2) as site:
+        site.admits = lambda hsm_id: hsm_id != site.first_ids[1]
+        assert site.on_first("replace").code == ExitCode.OK
+
+
+def test_a_host_that_has_lost_another_hsm_since_the_plan_keeps_the_old_one():
+    with site_of(2) as site:
+        site.after_the_plan(lambda: setattr(site, "admits", lambda hsm_id: hsm_id != site.first_ids[1]))
+        assert "would reach only one HSM" in site.on_first("replace").err
+
+
+@pytest.mark.parametrize(("options", "code"), [("", ExitCode.CONFLICT), ("--allow-outage test", ExitCode.OK)])
+def test_a_path_that_closes_after_the_plan(options, code):
+    with site_of(3) as site:
+        site.after_the_plan(lambda: site.admit_only(0, 1))
+        assert site.on_first("remove", options).code == code
+
+
+def test_an_accepted_loss_of_the_second_hsm_does_not_cover_the_last():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.after_the_plan(lambda: site.admit_only(0))
+        assert "would reach no HSM" in site.on_first("remove", "--allow-outage test").err
+
+
+def test_an_accepted_loss_of_one_host_does_not_cover_another():
+    with site_of(3) as site:
+        site.admit_only(0)
+        site.after_the_plan(lambda: site.team.hosts[FIRST_HOST].faults.add("one route"))
+        overrides = "--allow-unreachable test --allow-unequal test"
+        assert f"{FIRST_HOST} would reach only one HSM" in site.on_first("remove", overrides).err
+
+
+def test_a_failed_hsm_is_none_that_a_host_had():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.team.cloud.set_state(site.cluster.cluster_id, site.first_ids[0], HsmState.DEGRADED)
+        site.team.cloud.timeline.sleep(10 * MINUTE)
+        assert site.on_first("replace", "--repair").code == ExitCode.OK
+
+
+def test_a_failed_hsm_is_none_that_a_host_keeps():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.team.cloud.set_state(site.cluster.cluster_id, site.first_ids[1], HsmState.DEGRADED)
+        assert "would reach no HSM" in site.on_first("remove", "--dry-run").out
+
+
+def test_a_host_that_does_not_answer_is_named_and_stops_nothing():
+    with site_of(3) as site:
+        site.host.faults.add("silent")
+        ran = site.run(f"hsm remove {site.first_ids[0]}")
+        assert ran.code == ExitCode.OK
+        assert f"not checked for {SECOND_HOST}" in ran.out + ran.err
+
+
+def test_a_host_whose_sshd_forwards_nothing_tests_by_a_command():
+    with site_of(3) as site:
+        site.admits = lambda hsm_id: False
+        site.refusal = ProbeAnswer.PROHIBITED
+        site.laptop.prober.probe_by_command = lambda host, targets, deadline: [
+            ProbeResult(target=target, answer=ProbeAnswer.OPEN if place < 2 else ProbeAnswer.TIMED_OUT)
+            for place, target in enumerate(targets)
+        ]
+        assert "would reach only one HSM" in site.on_first("remove").err
+
+
+def test_the_connection_tests_of_a_plan_raise_no_alarm():
+    with site_of(3) as site:
+        site.admit_only(0, 1)
+        site.on_first("remove", "--dry-run")
+        assert site.laptop.run("status orders").code == ExitCode.OK

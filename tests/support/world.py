@@ -63,11 +63,14 @@ from hsmctl.initialization.leftovers import GroupLeftovers
 from hsmctl.kms.io.keys import AwsKmsKeys
 from hsmctl.kms.io.network import AwsStoreNetwork
 from hsmctl.lab_client.io.lab_program import LabProgram
+from hsmctl.net.client_connections import ClientConnections
 from hsmctl.net.io.aws_network import AwsNetwork
 from hsmctl.net.io.link_metrics import LinkMetrics
 from hsmctl.net.io.probe import TlsProber
 from hsmctl.net.open_ports import OpenPorts
 from hsmctl.net.rules.aws_query import NetworkAnswer, NetworkFailure, NetworkQuery
+from hsmctl.net.rules.finding import NetVerdict
+from hsmctl.net.rules.last_path import PathToHsm
 from hsmctl.posture.io.iam import AwsAccountAccess, iam_trail
 from hsmctl.posture.io.records import AwsAccountRecords
 from hsmctl.posture.io.vpc_settings import AwsVpcSettings
@@ -291,6 +294,21 @@ class World:
         }
         if self.prober:
             connection.hosts = connection.outside[TlsProber] = self.prober
+        else:
+            connection.outside[ClientConnections] = SimpleNamespace(paths=self._connections)
+
+    def _connections(self, cluster, hosts):
+        reached = PathToHsm(NetVerdict.REACHABLE)
+        missed = PathToHsm(NetVerdict.BLOCKED, "could not connect")
+        return {
+            host: {hsm.hsm_id: missed if self._misses(host, cluster, hsm.hsm_id) else reached for hsm in cluster.hsms}
+            for host in hosts
+        }
+
+    def _misses(self, host, cluster, hsm_id):
+        """The plain world's hosts know only the first HSMs, and reach every later one."""
+        is_known = not isinstance(self.consoles, MemoryConsoles) or hsm_id in self.consoles.cluster.hsms
+        return is_known and hsm_id not in self.open_hsm_ids(host, cluster)
 
 
 def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Connection:

@@ -36,7 +36,7 @@ class SafetyCheck(StrEnum):
     FAULTY = "faulty"
     """The HSM that a repair replaces has failed, or certainly lacks a key."""
     REACH = "reach"
-    """No client is known to need the HSMs to be removed in order to reach the cluster."""
+    """Each client keeps two HSMs that it reaches, or one if that is all that it has or needs."""
     SIZE = "size"
     """At least two HSMs remain."""
     ZONES = "zones"
