@@ -589,7 +589,8 @@ def _with_update_steps(plan: Plan, hosts: _ClassifiedHosts) -> Plan:
     obstacles = tuple(_cannot_update_checks(hosts))
     if _deletions(plan):
         plan = replace(plan, preconditions=(*plan.preconditions, *obstacles))
-    plan = _with_warnings(plan, [f"{host} is not updated: {state.locked}" for host, state in hosts.locked.items()])
+    locked = hosts.locked.items()
+    plan = _with_warnings(plan, [f"{host} is not updated: {state.locked}; " + state.unlock for host, state in locked])
     if not names:
         return plan
     steps = list(plan.steps)
