@@ -257,8 +257,10 @@ class World:
         return connection
 
     def open_hsm_ids(self, host, cluster):
-        """The HSMs to which a host gets a TCP connection."""
-        return frozenset(self.consoles.cluster.connected)
+        """The HSMs to which a host gets a TCP connection: all but those that a test has disconnected."""
+        view = getattr(self.consoles, "cluster", None)
+        missed_ids = {*view.hsms} - {*view.connected} if view else set()
+        return frozenset(hsm.hsm_id for hsm in cluster.hsms) - missed_ids
 
     def stand_in(self, connection: Connection) -> None:
         """Put this world in the place of the connection's outside; locks are real, in the folder of the settings."""
@@ -300,15 +302,11 @@ class World:
     def _connections(self, cluster, hosts):
         reached = PathToHsm(NetVerdict.REACHABLE)
         missed = PathToHsm(NetVerdict.BLOCKED, "could not connect")
+        open_ids = {host: self.open_hsm_ids(host, cluster) for host in hosts}
         return {
-            host: {hsm.hsm_id: missed if self._misses(host, cluster, hsm.hsm_id) else reached for hsm in cluster.hsms}
+            host: {hsm.hsm_id: reached if hsm.hsm_id in open_ids[host] else missed for hsm in cluster.hsms}
             for host in hosts
         }
-
-    def _misses(self, host, cluster, hsm_id):
-        """The plain world's hosts know only the first HSMs, and reach every later one."""
-        is_known = not isinstance(self.consoles, MemoryConsoles) or hsm_id in self.consoles.cluster.hsms
-        return is_known and hsm_id not in self.open_hsm_ids(host, cluster)
 
 
 def hsmctl(world: World | None = None, context: Context | None = None, folder: Path | None = None) -> Connection:
