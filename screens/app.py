@@ -42,6 +42,7 @@ from hsmctl.screens.state.commands.command_list import (
     INITIALIZATION,
     KEY,
     OVERVIEW,
+    QUIT,
     SYNC,
     TOKENS,
     screen_name,
@@ -185,6 +186,18 @@ class HsmctlApp(SessionApp):
         """Select a client on the current screen, if that lists clients; nothing without a name."""
         if name:
             self.current_screen.select_client(name)
+
+    def let_screen_ask(self) -> None:
+        """Let the screen that was just opened ask for the password of its reading."""
+        self.current_screen.let_reading_ask()
+
+    def action_help_quit(self) -> None:
+        """Answer Ctrl-C with the key that quits, as the help names it."""
+        key = self.current_screen.menu.shortcut(QUIT)
+        if self.screen.is_modal:
+            self.notify(f"Press esc to close this, then {key} to quit", markup=False)
+        else:
+            self.notify(f"Press {key} to quit", markup=False)
 
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from textual import on
 from textual.app import ComposeResult
+from textual.events import Key
 
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, UsageError
@@ -26,6 +27,7 @@ from hsmctl.screens.frame.command_menu import CommandMenu
 from hsmctl.screens.frame.command_prompt import CommandPrompt
 from hsmctl.screens.frame.command_runner import CommandRunner, HandedOver
 from hsmctl.screens.frame.data_screen import DataScreen, Description, screen_of_problem
+from hsmctl.screens.frame.early_keys import row_use
 from hsmctl.screens.frame.handover import Handover
 from hsmctl.screens.frame.navigation import Navigation
 from hsmctl.screens.frame.reloader import Reloader
@@ -35,12 +37,13 @@ from hsmctl.screens.frame.unavailable_command import why_refused
 from hsmctl.screens.frame.zoom import Zoom
 from hsmctl.screens.state.background.asking import allow_asking, allow_sign_in
 from hsmctl.screens.state.commands.command import ArgumentKind, UiCommand, bindings
-from hsmctl.screens.state.commands.command_list import ATTENTION, COMMON, FIX, SYNC
+from hsmctl.screens.state.commands.command_list import ATTENTION, COMMON, FIX, REFRESH, SYNC
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.words.hints import error_hint, error_text
 from hsmctl.screens.widgets.glyph import Spans
 from hsmctl.screens.widgets.header import KeyLine
+from hsmctl.screens.widgets.key_queue import RowUse
 from hsmctl.screens.widgets.panel import Area
 from hsmctl.screens.widgets.prompt import CommandLine, FilterLine
 from hsmctl.screens.widgets.table import Table
@@ -90,6 +93,7 @@ class BaseScreen(DataScreen):
         self._ageing = TickAgeing(self)
         self._zoom = Zoom(self)
         self._set_up = False
+        self._may_ask_when_mounted = False
 
     def compose(self) -> ComposeResult:
         """Lay out the header, the tabs, the body and the key line."""
@@ -113,19 +117,25 @@ class BaseScreen(DataScreen):
         self.set_interval(1.0, self.tick)
         if self.own:
             self.reload()
-            self._let_reading_ask()
+        if self._may_ask_when_mounted:
+            self.let_reading_ask()
         self._reloader.begin()
 
     def come_back(self) -> None:
         """Prepare a cached screen for being shown again: end the zoom, and reload outdated or failed data."""
         self._zoom.end()
         self._reloader.come_back()
-        self._let_reading_ask()
 
-    def _let_reading_ask(self) -> None:
+    def let_reading_ask(self) -> None:
         """Let the read that a key press has just started ask for a password."""
-        if self.own:
+        if not self._set_up:
+            self._may_ask_when_mounted = True
+        elif self.own:
             self.own.allow_asking()
+
+    def row_use(self, key: Key) -> RowUse | None:
+        """Return what a key does with the list; None if it needs no row."""
+        return row_use(self, key)
 
     def on_screen_resume(self) -> None:
         """Catch up on what happened while another screen was shown."""
@@ -236,15 +246,8 @@ class BaseScreen(DataScreen):
         """Run a command, as if it had been typed."""
         await self.runner.perform(command, argument)
 
-    def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Tell Textual whether a key's command is enabled. One that opens a screen always is, and warns itself."""
-        if action == "run" and self.is_mounted:
-            command = self.menu.named(str(parameters[0]))
-            return command.noun or command.can_run_on(self)
-        return True
-
     async def action_run(self, name: str) -> None:
-        """Run the command of a key."""
+        """Run the command of a key, or say why it cannot run here."""
         await self._perform_or_refuse(self.menu.named(name))
 
     async def open_screen(self, noun: str, name: str) -> None:
@@ -252,7 +255,7 @@ class BaseScreen(DataScreen):
         await self._perform_or_refuse(self.menu.named(noun), name)
 
     async def _perform_or_refuse(self, command: UiCommand, argument: str = "") -> None:
-        if command.noun and (refusal := why_refused(command, self)):
+        if refusal := why_refused(command, self):
             self.warn(refusal)
         else:
             await self.perform(command, argument)
@@ -277,6 +280,13 @@ class BaseScreen(DataScreen):
     def action_zoom(self) -> None:
         """Show the panel with the cursor at full size, or the next one."""
         self._zoom.show_next()
+
+    def action_open(self) -> None:
+        """Open the selected item. If the list lacks a password, ask for that."""
+        if self.own and self.own.awaits_password:
+            self.call_next(self.perform, REFRESH)
+        else:
+            super().action_open()
 
     async def action_filter(self) -> None:
         """Open the filter line."""
@@ -389,7 +399,7 @@ class BaseScreen(DataScreen):
         """Read the screen's own data again, or ask AWS."""
         if self.own:
             self.reload()
-            self._let_reading_ask()
+            self.let_reading_ask()
         else:
             allow_sign_in(self.hsmctl_app.look(afresh=True))
 
@@ -425,7 +435,7 @@ class BaseScreen(DataScreen):
         self.hsmctl_app.check_everything(cluster, options, may_prompt=True)
         if self.reloads_by_itself:
             self.reload()
-            self._let_reading_ask()
+            self.let_reading_ask()
 
     def check_tokens(self, token: ShownToken, arguments: str) -> None:
         """Compare a token with the others of its context. The arguments are those of `sync check`."""
@@ -436,7 +446,7 @@ class BaseScreen(DataScreen):
         except HsmctlError as error:
             self._refuse_check(error)
         else:
-            allow_asking("compare the tokens", self.hsmctl_app.check_tokens(token.session, options))
+            allow_asking("compare the tokens", self.hsmctl_app.check_tokens(token.session, options, is_requested=True))
 
     def _refuse_check(self, error: HsmctlError) -> None:
         """Show why `:check` was refused, with a suggested `sync check` rewritten as a `:check` line."""

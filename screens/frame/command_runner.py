@@ -100,7 +100,7 @@ class CommandRunner:
         screen.session.connection.logins.forget_refused()
         if command.changes or command.form:
             # Cancel any pending move of the cursor, so that the command acts on the row that the user saw.
-            screen.table.keep_selection()
+            screen.table.hold_selection()
         if command.name == FIX.name and screen.cluster and screen.session.fleet.awaits_first_readings(screen.cluster):
             self._fix_after_first_readings(screen.cluster)
         elif command.changes and not screen.session.arming.armed:
@@ -114,6 +114,8 @@ class CommandRunner:
             await app.run_action(command.action(argument), screen)
             if command.name in _TAB_NAMES and not (suggested or typed):
                 app.forget_jumps()
+            elif command.noun:  # a tab is often only passed on the way to another
+                app.let_screen_ask()
         else:
             self.hand_over(screen_of(command.name), command, argument, suggested=suggested)
 
@@ -156,6 +158,7 @@ class CommandRunner:
             cluster = screen.cluster or cluster
         app.go(noun, cluster, screen.hsm_id)
         if isinstance(app.screen, DataScreen) and app.screen is not screen:
+            app.let_screen_ask()
             app.screen.post_message(HandedOver(command.name, argument))
 
     def when_allowed(self, change: Callable[[], Awaitable[object]]) -> None:

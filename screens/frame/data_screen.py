@@ -113,6 +113,7 @@ class DataScreen(Screen[None]):
         super().__init__(classes=" ".join(_size_classes(self.app.size)))
         self._session = session
         self.table = table
+        table.begin_first_reading()
         self._detailed_row: Hashable = None
         self.verdict = Banner(id="verdict")
         self.detail = TintedDetail(id="detail")
@@ -286,6 +287,24 @@ class DataScreen(Screen[None]):
         return any(worker.node is self and not worker.is_finished for worker in self.workers)
 
     @property
+    def awaits_rows(self) -> bool:
+        """Whether rows are still to come, or the problems that decide their order."""
+        fleet = self.fleet
+        if fleet.awaited or (fleet.clusters is None and fleet.error is None):
+            return True
+        return self.is_reading_rows or self.awaits_status
+
+    @property
+    def is_reading_rows(self) -> bool:
+        """Whether the screen is reading its list."""
+        return self.busy
+
+    @property
+    def awaits_status(self) -> bool:
+        """Whether the problems of a cluster on the screen are not known yet."""
+        return bool(self.fleet.clusters) and self.fleet.status_read_at is None
+
+    @property
     def reload_may_ask(self) -> bool:
         """Return whether `reload` reads a password whose source may open a dialog, so that no timer may call it."""
         return self.reload_logs_in and bool(self.session.connection.logins.asking_clusters)
@@ -389,6 +408,8 @@ class DataScreen(Screen[None]):
             if self.is_outdated:
                 lines = [without_ticks(line) for line in lines]
             self.app.push_screen(ResultWindow(title, lines, subject=self.selected_id))
+        else:
+            self.warn("nothing with details is selected")
 
     def action_open(self) -> None:
         """Open the selected item; by default show its details."""
@@ -398,6 +419,8 @@ class DataScreen(Screen[None]):
         """Copy the id of the selected item."""
         if self.selected_id:
             copy_text(self.app, self.runnable(self.selected_id))
+        else:
+            self.warn("nothing with an id is selected")
 
     def action_copy_fix(self) -> None:
         """Copy the shell command of what `f` opens."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from textual.geometry import Size
 from textual.worker import Worker
 
+from hsmctl.aws.mfa_codes import SignInNotAsked
 from hsmctl.base.command import Command
 from hsmctl.base.errors import HsmctlError, TimedOut
 from hsmctl.base.fix import NO_FIX, Fix
@@ -20,7 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.progress import Activity, record_activity
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.screens.forms.access import takes_new_hosts
-from hsmctl.screens.state.background.asking import allow_asking
+from hsmctl.screens.state.background.asking import NotAsked, allow_asking
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.detail import note_lines
@@ -89,12 +90,19 @@ class OwnData(Generic[Data]):
     def read(self) -> None:
         """Begin to read; a reading that is still running is dropped."""
         self._screen.verdict.draw(self._banner_lines)
+        if self.value is None:
+            self._screen.table.begin_first_reading()
         self._reading = self._screen.run_worker(self._read, group="own data", exclusive=True)
 
     def allow_asking(self) -> None:
         """Let the reading that is running ask for a password."""
         if self._reading and not self._reading.is_finished:
             allow_asking(f"read {self._what}", self._reading)
+
+    @property
+    def awaits_password(self) -> bool:
+        """Whether nothing was read, because a password or a sign-in must be typed."""
+        return self.value is None and isinstance(self.error, NotAsked | SignInNotAsked)
 
     def forget(self) -> None:
         """Drop the last result."""
@@ -142,6 +150,12 @@ class OwnData(Generic[Data]):
         width = screen.table.size.width
         if (fix := missing_host_fix(screen)) and fix == screen.selected_fix:
             return [*note_lines(sign(Mark.UNREADABLE), str(error), width - 1), (), (SPACE, *keycap("f", fix.title))]
+        if self.awaits_password:
+            return [
+                *note_lines(sign(Mark.UNPROVEN), capital(str(error)), width - 1),
+                (),
+                (SPACE, *keycap("enter", "Type it")),
+            ]
         return error_lines(error, width, screen.runnable)
 
     async def _ask_with_progress(self) -> Data:
@@ -176,7 +190,11 @@ class OwnData(Generic[Data]):
 
     def _banner_lines(self, room: Size) -> Iterator[Spans]:
         """Yield the banner's lines: the error, the progress of the first read, or the verdict on the data."""
-        if self.error:
+        if self.awaits_password:
+            yield from verdict_lines(
+                Mark.UNPROVEN, "not read", f"Press enter to log in and read {self._what}", room.width
+            )
+        elif self.error:
             yield from verdict_lines(Mark.UNREADABLE, "unknown", f"Could not read {self._what}", room.width)
             if self._screen.table.rows.items:
                 state = "is incomplete" if self.value is None else "may be outdated"

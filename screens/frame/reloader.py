@@ -36,10 +36,17 @@ class Reloader:
         self._has_new_alarm = False
         self._has_news = False
         self._was_denied = False
+        self._is_mounted = False
 
     def begin(self) -> None:
         """Record that the screen has started its first read, and show the data that is already there."""
         self._note_load()
+        self.catch_up()
+        self._screen.call_later(self._note_mounted)
+
+    def _note_mounted(self) -> None:
+        """A screen may start its reading after `begin`, so only now can its list be known to be complete."""
+        self._is_mounted = True
         self.catch_up()
 
     def come_back(self) -> None:
@@ -82,6 +89,9 @@ class Reloader:
             if self._keys_at_load is None:
                 self._keys_at_load = self._audited_keys()
             self._has_news = self._has_new_operation() or self._has_other_problems()
+        if self._is_mounted and screen.table.is_first_reading and not screen.awaits_rows:
+            screen.table.end_first_reading()
+            screen.hsmctl_app.call_later(screen.hsmctl_app.key_queue.flush)
         self._notice_denial()
         now = screen.session.connection.clock.now()
         something_changed = self._epoch != screen.session.epoch

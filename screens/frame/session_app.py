@@ -135,6 +135,10 @@ class SessionApp(BaseApp[None]):
         """Select a client on the current screen, if that lists clients; nothing without a name."""
 
     @abstractmethod
+    def let_screen_ask(self) -> None:
+        """Let the screen that was just opened ask for the password of its reading."""
+
+    @abstractmethod
     def update_header(self) -> None:
         """Redraw the header and the key line of the current screen."""
 
@@ -267,15 +271,17 @@ class SessionApp(BaseApp[None]):
     def check(self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False) -> None:
         """Check a cluster in the background. `may_prompt` is only for a check that the operator has asked for."""
         session = self.sessions.of(cluster) or self.session
-        checking = self._start_worker(partial(session.check, cluster, options), "check")
+        checking = self._start_worker(partial(session.check, cluster, options, is_requested=may_prompt), "check")
         if may_prompt:
+            self._announce_queued_check(session, cluster)
             allow_asking(f"check the keys of {cluster_name(cluster)}", checking)
 
     def check_everything(
         self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False
     ) -> Worker[None]:
-        """Read all that `status --all` reads of a cluster, in the background; return the worker of the checks."""
+        """Read all that `status --all` reads of a cluster, as the operator has asked; return the checks' worker."""
         session = self.sessions.of(cluster) or self.session
+        self._announce_queued_check(session, cluster)
         check = partial(self._check_with_saved_settings, session, cluster, options, may_prompt=may_prompt)
         checking = self._start_worker(check, "check")
         if may_prompt:
@@ -292,9 +298,17 @@ class SessionApp(BaseApp[None]):
         self._start_worker(partial(self._refresh_session, session, afresh=True), "look")
         return checking
 
-    def check_tokens(self, session: ContextSession, options: CheckOptions | None = None) -> Worker[None]:
-        """Compare the tokens of a context in the background."""
-        return self._start_worker(partial(session.check_tokens, options), "check")
+    def check_tokens(
+        self, session: ContextSession, options: CheckOptions | None = None, *, is_requested: bool = False
+    ) -> Worker[None]:
+        """Compare the tokens of a context in the background. `is_requested` says that the operator has asked."""
+        if is_requested:
+            self._announce_queued_check(session, None)
+        return self._start_worker(partial(session.check_tokens, options, is_requested=is_requested), "check")
+
+    def _announce_queued_check(self, session: ContextSession, cluster: Cluster | None) -> None:
+        if session.fleet.check(cluster).running:
+            self.notify("A check is running. One more follows, unless a login is refused", timeout=3)
 
     def save_preferences(self, preferences: Preferences) -> None:
         """Save these preferences."""
@@ -390,7 +404,7 @@ class SessionApp(BaseApp[None]):
         self, session: ContextSession, cluster: Cluster, options: CheckOptions | None, *, may_prompt: bool
     ) -> None:
         await self._follow_settings(session, may_prompt=may_prompt)
-        await session.check_everything(cluster, options)
+        await session.check_everything(cluster, options, is_requested=True)
 
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
         is_first_read = session.fleet.clusters is None

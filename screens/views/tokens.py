@@ -156,6 +156,7 @@ class TokensScreen(OverallScreen):
         """Open the keys of the selected token."""
         if self.token:
             self.hsmctl_app.go_to_token(KEY.name, self.token)
+            self.hsmctl_app.let_screen_ask()
 
     def action_check(self, arguments: str = "") -> None:
         """Compare the tokens of the selected one's context, and show the result."""

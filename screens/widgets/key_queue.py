@@ -5,7 +5,8 @@ Over a slow link, text meant for a window would then reach the screen below it, 
 windows. So `BaseApp` passes all input through a `KeyQueue`.
 
 While the top screen has the CSS class `COVER`, it is waiting for another window to open, and keys are held back for
-that window.
+that window. A key that needs a row of a list is held back in the same way until the list has been read. Whenever keys
+are discarded, a message says so.
 """
 
 from __future__ import annotations
@@ -13,14 +14,16 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from enum import Enum, auto
 from functools import partial
 from time import monotonic
-from typing import Any, cast
+from typing import Any, Protocol, cast, runtime_checkable
 
 from textual.app import App
 from textual.dom import DOMNode
 from textual.errors import NoWidget
 from textual.events import Callback, Key, MouseEvent, MouseUp, Paste
+from textual.timer import Timer
 
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.theme import COVER
@@ -34,6 +37,27 @@ FIRST_REPEAT = 1.0
 _ENTER = ("enter", "ctrl+j")
 LONGEST_WAIT = 10.0
 """Seconds after which the next key is delivered although a widget is still busy."""
+_NOTICE_DELAY = 0.4
+"""Seconds after which a wait for a list is announced."""
+_LEAVING = ("escape", "ctrl+q")
+
+
+class RowUse(Enum):
+    """What a key does with a list."""
+
+    MOVES = auto()
+    ACTS = auto()
+    """It runs a command for the selected row."""
+
+
+@runtime_checkable
+class ListScreen(Protocol):
+    """A screen whose list can arrive later than the keys that are meant for it."""
+
+    table: Table[Any]
+
+    def row_use(self, key: Key) -> RowUse | None:
+        """Return what a key does with the list; None if it needs no row."""
 
 
 class KeyQueue:
@@ -58,6 +82,13 @@ class KeyQueue:
         """A key that comes sooner after something has appeared is no answer to it. With 0, no key counts as held."""
         self.skipped_form = False
         """Whether a form was sent without its button: it had no field, or Enter was pressed in the last one."""
+        self.list_seconds = 3.0
+        """The longest time for which a key waits for a list. All later keys wait with it."""
+        self._list_deadline: float | None = None
+        """When the wait for a list ends; None if no key is waiting for one."""
+        self._list_timers: Sequence[Timer] = ()
+        self._password_from = 0.0
+        """From when a password field takes keys again, after it has refused one."""
         self._drop_until = 0.0
         self._focused_screen: DOMNode | None = None
         """The screen that is known to have set its focus."""
@@ -79,8 +110,14 @@ class KeyQueue:
         After `drop`, a key is discarded if it belongs to the dropped burst. Each such key extends the burst, so that
         the rest of a typed text is discarded too.
         """
-        if isinstance(event, Key) and event.key in ("escape", "ctrl+q") and self._is_holding_keys:
+        is_leaving = isinstance(event, Key) and event.key in _LEAVING
+        if is_leaving and self._is_holding_keys:
             self._waiting.clear()
+            await self._deliver(event)
+        elif is_leaving and self._is_wait_announced(event):
+            self._waiting.clear()
+            self._end_list_wait()
+            self._app.notify("Stopped waiting for the list; the keys were ignored")
             await self._deliver(event)
         elif event.time < self._drop_until:
             self._drop_until = event.time + BURST
@@ -99,6 +136,8 @@ class KeyQueue:
             return
         if not target.is_attached:  # removed, and still drawn; Textual would fail to select its text
             return
+        if isinstance(event, MouseUp) and self.waits_for_list:  # the click may open another screen
+            self.drop()
         involved = _widget_and_ancestors(target)
         self._pressed_at = event.time
         self.is_enter_held = False
@@ -108,7 +147,7 @@ class KeyQueue:
                 await _wait_until_handled(node)
 
     async def flush(self) -> None:
-        """Deliver the waiting keys, unless the window they are meant for is still to come.
+        """Deliver the waiting keys, unless the window or list they are meant for is still to come.
 
         The app also calls this whenever the top screen changes. A new screen first gets time to handle its messages and
         so set its focus; otherwise the key would reach the wrong widget. The loop then starts over, because the top
@@ -123,12 +162,89 @@ class KeyQueue:
             if (seconds := self._seconds_to_wait_for_repeat()) > 0:
                 self._app.set_timer(seconds, partial(self._app.call_later, self.flush))
                 return
+            if not self._is_list_ready():
+                return
             event = self._waiting.popleft()
             self._note_key(event)
+            if self._refuses_password_key(event):
+                continue
             involved = self._widgets_to_wait_for(event)
             await self._deliver(event)
             for node in involved:
                 await _wait_until_handled(node)
+        self._end_list_wait()
+
+    @property
+    def has_keys(self) -> bool:
+        """Whether keys have not been delivered yet."""
+        return bool(self._waiting)
+
+    @property
+    def waits_for_list(self) -> bool:
+        """Whether keys are held back until the screen's list has been read."""
+        return self._list_deadline is not None
+
+    def _is_list_ready(self) -> bool:
+        """Return whether the next key may be delivered now, as far as the screen's list is concerned.
+
+        If the list takes too long, a command is delivered, and says itself if it lacks a row. A movement is discarded
+        with all keys after it, which would act on another row than was meant.
+        """
+        row_use = self._early_row_use(self._waiting[0])
+        if row_use is None:
+            self._end_list_wait()
+            return True
+        if self._list_deadline is None:
+            self._list_deadline = monotonic() + self.list_seconds
+            self._list_timers = (
+                self._app.set_timer(_NOTICE_DELAY, self._announce_list_wait),
+                self._app.set_interval(_NOTICE_DELAY, partial(self._app.call_later, self.flush)),
+            )
+        if monotonic() < self._list_deadline:
+            return False
+        if row_use is RowUse.MOVES:
+            self.drop("The list is still being read, so the keys were ignored")
+        return row_use is RowUse.ACTS
+
+    def _early_row_use(self, event: Key | Paste) -> RowUse | None:
+        """Return what a key does with the list, if that is incomplete and no row could be seen yet."""
+        screen = self._app.screen
+        if not (isinstance(event, Key) and isinstance(screen, ListScreen) and screen.table.is_first_reading):
+            return None
+        filled_at = screen.table.filled_at
+        if filled_at is not None and event.time >= filled_at + self.reaction_seconds:
+            return None
+        return screen.row_use(event)
+
+    def _announce_list_wait(self) -> None:
+        self._app.notify("Waiting for the list; esc cancels", timeout=1.5)
+
+    def _is_wait_announced(self, event: Key | Paste) -> bool:
+        """Return whether a key was pressed after the notice of a wait. An earlier Escape takes its turn."""
+        if self._list_deadline is None:
+            return False
+        return event.time >= self._list_deadline - self.list_seconds + _NOTICE_DELAY
+
+    def _end_list_wait(self) -> None:
+        for timer in self._list_timers:
+            timer.stop()
+        self._list_timers = ()
+        self._list_deadline = None
+
+    def _refuses_password_key(self, event: Key | Paste) -> bool:
+        """Return whether a key must not reach a password field, because it was typed before that could be seen.
+
+        The keys that follow without a pause are refused too: the rest of a password would count as a wrong one.
+        """
+        is_leaving = isinstance(event, Key) and event.key in _LEAVING
+        if is_leaving or not getattr(self._app.focused, "password", False):
+            return False
+        if event.time >= max(self._shown_at + self.reaction_seconds, self._password_from):
+            return False
+        if self._password_from < self._shown_at or event.time > self._password_from:
+            self._app.notify("Keys typed ahead were ignored. Type the whole password now", severity="warning")
+        self._password_from = max(event.time, self._shown_at) + 2 * self.reaction_seconds
+        return True
 
     def _seconds_to_wait_for_repeat(self) -> float:
         """Return how long the next key must wait: only a third Enter shows that a second one was held down."""
@@ -164,11 +280,13 @@ class KeyQueue:
             return (focused,)
         return _widget_and_ancestors(focused)
 
-    def drop(self) -> None:
-        """Forget the waiting keys and the rest of their burst, because the window they were meant for will not open."""
+    def drop(self, notice: str = "The keys that were typed during the wait were ignored") -> None:
+        """Forget the waiting keys and the rest of their burst, because what they were meant for has not come."""
         if self._waiting:
             self._drop_until = self._waiting[-1].time + BURST
+            self._app.notify(notice, severity="warning")
         self._waiting.clear()
+        self._end_list_wait()
 
     @property
     def _is_holding_keys(self) -> bool:

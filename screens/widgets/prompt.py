@@ -193,6 +193,11 @@ class CommandLine(Vertical):
             self._completion.begin(name + space)
         self._set_line(self._beginning)
 
+    @property
+    def text(self) -> str:
+        """What has been typed."""
+        return self._input.value
+
     def take_keyboard(self) -> None:
         """Take the focus at once."""
         focused = self.screen.focused

@@ -1,9 +1,9 @@
 """The table widget of all screens, whose cursor stays on its item across refreshes, sorting and filtering.
 
 `TableRows` holds, sorts and filters the items, `TableView` draws them, and `Table` adds the cursor, marks and mouse. An
-item is recognized by its *identity*, the result of a function that the screen supplies. The cursor never moves by
-itself: if a refresh removes its item, nothing is selected until the user selects again, so that a command cannot hit
-the wrong row.
+item is recognized by its *identity*, the result of a function that the screen supplies. Once the list is complete,
+the cursor never moves by itself: if a refresh removes its item, nothing is selected until the user selects again, so
+that a command cannot hit the wrong row.
 
 `sorted_by` and `filter_texts` are slow with many items; they use no widget, so they can run on a thread.
 """
@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import chain, repeat
+from time import monotonic
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeVar
 
 from textual import events
@@ -479,6 +480,11 @@ class Table(TableView[Item], can_focus=True):
         """Whether new items arrive at the top and should be in sight, even if that scrolls the cursor out of it."""
         self.lists_targets = False
         """Whether its items can be deleted. Then no other takes the selection, even after the table was empty."""
+        self.is_first_reading = False
+        """Whether the rows are still arriving, or being put in their order."""
+        self.filled_at: float | None = None
+        """When the first rows of that reading were shown, on the monotonic clock."""
+        self._stays_on_first_row = False
         self._gone_identity: Hashable = None
         self._first_identity: Hashable = None
         self._listed_identities: frozenset[Hashable] | None = None
@@ -515,6 +521,7 @@ class Table(TableView[Item], can_focus=True):
     def mark(self, items: Iterable[Item]) -> None:
         """Mark these items, or unmark them if all are marked."""
         identities = frozenset(map(self._identity, items))
+        self._stays_on_first_row = False
         if identities <= self.marked:
             self.marked -= identities
         else:
@@ -533,6 +540,8 @@ class Table(TableView[Item], can_focus=True):
         would act on the row under the cursor.
         """
         selected = self._selected_identity
+        if items and self.filled_at is None:
+            self.filled_at = monotonic()
         if columns is None:
             self.rows.set_items(items, self.rows.columns)
         else:
@@ -544,6 +553,18 @@ class Table(TableView[Item], can_focus=True):
         self._place_cursor(selected, user_requested=self._expects_other_items)
         self._expects_other_items = False
         self._select_awaited()
+
+    def begin_first_reading(self) -> None:
+        """Note that rows will arrive in any order. Until a row is chosen, the cursor stays on whichever is first."""
+        self.is_first_reading = True
+        if not self.rows.items:
+            self.filled_at = None
+            self._stays_on_first_row = not self.is_selection_gone
+
+    def end_first_reading(self) -> None:
+        """Let the cursor stay on its item from now on."""
+        self.is_first_reading = False
+        self._stays_on_first_row = False
 
     def reveal_new_first_row(self) -> None:
         """Scroll to a row that has just become the first, which is the worst. A cursor too far below moves to it."""
@@ -641,6 +662,7 @@ class Table(TableView[Item], can_focus=True):
         """Remove all rows; the selected one is selected again when it returns."""
         selected = self.current_identity
         self.show(())
+        self.begin_first_reading()
         if self._awaited is None and not self.lists_targets:
             self.select_when_listed(selected)
 
@@ -655,6 +677,11 @@ class Table(TableView[Item], can_focus=True):
         """Cancel a pending request to select an item once it is listed."""
         self._awaited = None
 
+    def hold_selection(self) -> None:
+        """Keep the cursor on its item, because a command is about to act on it."""
+        self.keep_selection()
+        self._stays_on_first_row = False
+
     def _select_awaited(self) -> None:
         if self._awaited and (identity := self._awaited()) is not None and self.select(identity):
             self._awaited = None
@@ -662,6 +689,7 @@ class Table(TableView[Item], can_focus=True):
     def _select_row(self, row: int) -> None:
         """Select a row. If the cursor is there already but was not shown, redraw it and post `Moved`."""
         was_gone = self.is_selection_gone
+        self._stays_on_first_row = False
         self.is_selection_gone = False
         if was_gone and row == self.cursor:
             self.watch_cursor(row, row)
@@ -748,7 +776,12 @@ class Table(TableView[Item], can_focus=True):
 
     @property
     def _selected_identity(self) -> Hashable:
-        """The identity of the selected item, even while the item is gone, because it may come back."""
+        """The identity of the selected item, even while the item is gone, because it may come back.
+
+        It is None while the cursor stays on the first row, whatever item that has.
+        """
+        if self._stays_on_first_row:
+            return None
         if self.is_selection_gone:
             return self._gone_identity
         return self.current_identity

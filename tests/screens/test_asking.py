@@ -4,12 +4,12 @@ import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import cache
-from threading import RLock
+from threading import Event, RLock
 
 import pytest
-from support.screens.stage import NEVER, staged
+from support.screens.stage import NEVER, PATIENCE, staged
 from support.world import CLUSTER, HSMS, World
-from support.world_faults import USER, healthy
+from support.world_faults import FAULTS, USER, healthy
 from textual.events import Paste
 
 from hsmctl.aws.mfa_codes import MFA_CODES
@@ -22,6 +22,7 @@ from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.verdicts.problem_screens import screen_of
 from hsmctl.screens.widgets.password_window import PasswordWindow, password_asker
+from hsmctl.sync.checking.checks import SyncChecks
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login
 
@@ -358,7 +359,7 @@ async def test_a_check_without_a_login_asks_for_nothing(tmp_path):
         assert not await is_asking(stage)
 
 
-@pytest.mark.parametrize("keys", ["r", "c", "13"])
+@pytest.mark.parametrize("keys", ["r", "c"])
 async def test_keys_asks_once_after_a_key_press(keys, tmp_path):
     async with open_ui(tmp_path) as (stage, _):
         await check(stage)
@@ -371,6 +372,77 @@ async def test_keys_asks_once_after_a_key_press(keys, tmp_path):
         await answer(stage)
         assert not await is_asking(stage)
         await stage.misses("must be typed")
+
+
+async def test_passing_through_the_tabs_asks_for_nothing_and_enter_does(tmp_path):
+    async with open_ui(tmp_path) as (stage, _):
+        for tab in "234567813":
+            await stage.pilot.press(tab)
+            assert not await is_asking(stage), tab
+        await stage.sees("Press enter to log in and read the keys")
+        await stage.pilot.press("enter")
+        await stage.sees("Needed to read the keys")
+        await answer(stage)
+        assert not await is_asking(stage)
+        await stage.misses("Press enter to log in")
+
+
+def hold_first_check(monkeypatch):
+    """Let the next check stand still after its reading, until the returned event is set; also return the checks."""
+    may_end = Event()
+    results = []
+    run_check = SyncChecks.check
+
+    def check_and_wait(*arguments):
+        results.append(run_check(*arguments))
+        may_end.wait(PATIENCE)
+        return results[-1]
+
+    monkeypatch.setattr(SyncChecks, "check", check_and_wait)
+    return may_end, results
+
+
+async def test_c_during_a_check_finds_a_key_that_has_gone_missing_meanwhile(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        may_end, results = hold_first_check(monkeypatch)
+        await stage.pilot.press("4", "c")
+        await stage.until(lambda: results, "the reading")
+        FAULTS["key-missing"](world)
+        await stage.pilot.press("c", "c", "c")
+        await stage.sees("One more follows")
+        may_end.set()
+        await stage.settle()
+        await stage.sees("NOT IN SYNC")
+        assert len(results) == 2
+
+
+async def test_an_automatic_check_does_not_wait_for_a_running_one(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        may_end, results = hold_first_check(monkeypatch)
+        await stage.pilot.press("c")
+        await stage.until(lambda: results, "the reading")
+        stage.app.check(world.plane.held[CLUSTER])
+        await stage.pilot.pause()
+        may_end.set()
+        await stage.settle()
+        assert len(results) == 1
+
+
+async def test_no_check_follows_one_whose_login_was_refused(tmp_path, monkeypatch):
+    async with open_ui(tmp_path) as (stage, world):
+        await check(stage)
+        for users in world.consoles.cluster.users.values():
+            users[USER] = replace(users[USER], password="another one")
+        may_end, results = hold_first_check(monkeypatch)
+        await stage.pilot.press("c")
+        await stage.until(lambda: results, "the reading")
+        await stage.pilot.press("c")
+        await stage.sees("One more follows")
+        may_end.set()
+        assert not await is_asking(stage)
+        assert len(results) == 1
 
 
 async def test_a_cancelled_window_stays_closed_and_the_notice_names_a_command_that_asks(tmp_path):

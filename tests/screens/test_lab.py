@@ -25,17 +25,10 @@ async def test_processes_are_shown_with_what_they_suffer_from() -> None:
         await stage.sees("no fault is active")
 
 
-async def open_lab(stage) -> None:
-    """Open the screen and wait for the lab's answer, without which no fault can be chosen."""
-    await stage.press("L")
-    await stage.sees_line(HSMS[0], "running")
-
-
 async def test_a_fault_is_injected_at_the_hsm_under_the_cursor_and_cleared() -> None:
     world = World()
     async with opened(world, size=(120, 30)) as stage:
-        await open_lab(stage)
-        await stage.press("down")
+        await stage.press("L", "down")
         await stage.enter("inject node-frozen")
         await stage.settle()
         assert [(fault.name, fault.hsm) for fault in world.faults.known] == [("node-frozen", HSMS[1])]
@@ -63,7 +56,7 @@ async def test_the_lab_is_drawn_zone_by_zone_with_what_is_wrong_where_it_is_wron
 async def test_a_fault_about_a_key_takes_its_label() -> None:
     world = World()
     async with opened(world) as stage:
-        await open_lab(stage)
+        await stage.press("L")
         await stage.enter("inject key-missing db-kek-003")
         await stage.settle()
         assert [(fault.hsm, fault.key) for fault in world.faults.known] == [(HSMS[0], "db-kek-003")]
@@ -71,8 +64,7 @@ async def test_a_fault_about_a_key_takes_its_label() -> None:
 
 async def test_inject_asks_which_and_completes() -> None:
     async with opened() as stage:
-        await open_lab(stage)
-        await stage.press("i")
+        await stage.press("L", "i")
         await stage.sees("inject")
         await stage.pilot.press(*"node-f", "tab")
         await stage.sees("inject node-frozen")
@@ -80,7 +72,7 @@ async def test_inject_asks_which_and_completes() -> None:
 
 async def test_a_scenario_is_played_and_there_is_no_other() -> None:
     async with opened(size=(120, 40)) as stage:
-        await open_lab(stage)
+        await stage.press("L")
         await stage.enter("play nonsense")
         await stage.sees("scenario nonsense: it does not exist")
         await stage.pilot.press("P")

@@ -76,7 +76,7 @@ async def test_a_cluster_is_entered_with_its_own_context_arming_and_journal(tmp_
 async def test_clusters_of_the_same_name_in_two_contexts_are_two_places(tmp_path: Path) -> None:
     prod, staging = _region("payments", PROD, tmp_path)[1], _region("payments", STAGING, tmp_path)[1]
     async with staged(prod, others=[staging]) as stage:
-        await stage.press("home", "enter")  # the cursor starts on the context that has answered first
+        await stage.press("enter")
         first = stage.app.session
         await stage.press("escape", "down", "enter")
         await stage.sees_line("› payments")

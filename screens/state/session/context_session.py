@@ -19,7 +19,6 @@ A *run* is an operation started in this UI.
 from __future__ import annotations
 
 from asyncio import Lock, gather
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -45,6 +44,7 @@ from hsmctl.screens.state.session.check_logins import (
     needs_typed_password,
     why_not_repeated,
 )
+from hsmctl.screens.state.session.check_turns import CheckTurns
 from hsmctl.screens.state.session.status_reads import (
     check_hosts,
     finished_operation_ids,
@@ -159,10 +159,10 @@ class ContextSession:
         """Counts those of them that also outdate the checks of client hosts."""
         self._read_in: dict[str, int] = {}
         """The epoch in which the last reading began: of the status, and of each cluster's keys."""
-        self._checking: defaultdict[str, Lock] = defaultdict(Lock)
+        self._check_turns: dict[str, CheckTurns] = {}
         self._checks_to_repeat: set[str] = set()
         """The ids of the clusters whose check failed before the credentials were renewed."""
-        self._checking_tokens = Lock()
+        self._token_turns = CheckTurns(lambda: self.fleet.check(None))
         self._reading_stored = Lock()
         self._last_answer_seconds = 0.0
         """Seconds of the last answer of AWS."""
@@ -474,28 +474,32 @@ class ContextSession:
 
         return has_evidence(self.connection.context, cluster.cluster_id)
 
-    async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+    async def check(self, cluster: Cluster, options: CheckOptions | None = None, *, is_requested: bool = False) -> None:
         """Run a sync check of the cluster, and publish its results as they arrive.
 
-        Options hold for this check alone.
+        Options hold for this check alone. If a check is running, one that the operator has requested follows it.
 
         A check with `options.once` is the suggested next step of a problem, and is listed in `fleet.step_checks` so
         that the step shows as running. In the lab, a check during which the epoch rose is repeated.
         """
-        if not await self._collect_passwords(cluster, options):
-            return
-        if options is None and self.fleet.check(cluster).running and self.fleet.check(cluster).options is None:
-            return
+        turns = self._check_turns.setdefault(cluster.cluster_id, CheckTurns(lambda: self.fleet.check(cluster)))
         step_ids = {cluster.cluster_id} if options and options.once else set()
         self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks | step_ids))
         try:
-            async with self._checking[cluster.cluster_id]:
-                await self._check(cluster, options)
+            check = partial(self._check_with_passwords, cluster, options)
+            has_run = await turns.run(check, options, is_requested=is_requested)
         finally:
             self._set_fleet(self.fleet._replace(step_checks=self.fleet.step_checks - step_ids))
-        if self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
+        if has_run and self.conveniences.free_reads and self._is_outdated(cluster.cluster_id):
             without_key_use = options and replace(options, deep=False)
             await self.check(self.fleet.cluster(cluster.cluster_id) or cluster, without_key_use)
+
+    async def _check_with_passwords(self, cluster: Cluster, options: CheckOptions | None) -> bool:
+        """Run a check if its passwords can be had, and return whether it has run."""
+        has_passwords = await self._collect_passwords(cluster, options)
+        if has_passwords:
+            await self._check(cluster, options)
+        return has_passwords
 
     async def _collect_passwords(self, cluster: Cluster, options: CheckOptions | None) -> bool:
         """Ask for a check's passwords right after the key press, and return whether the check is to run.
@@ -512,7 +516,9 @@ class ContextSession:
         self._awaiting_password_ids.discard(cluster.cluster_id)
         return True
 
-    async def check_everything(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+    async def check_everything(
+        self, cluster: Cluster, options: CheckOptions | None = None, *, is_requested: bool = False
+    ) -> None:
         """Check keys, users and client hosts, as `status --all` does, and note when that is due again."""
         clock = self.connection.clock
         began = clock.now()
@@ -521,7 +527,7 @@ class ContextSession:
         self._repeat_at.pop(cluster.cluster_id, None)
         self._begun_ids.add(cluster.cluster_id)
         try:
-            await gather(self.check(cluster, options), self.check_hosts(cluster))
+            await gather(self.check(cluster, options, is_requested=is_requested), self.check_hosts(cluster))
         finally:  # also if the operator has stopped waiting
             busy_seconds = 0.0 if waits_for_operator else clock.monotonic() - began_awake
             repeat_after = timedelta(seconds=max(_LIVE_EVERY, _REST_FACTOR * busy_seconds))
@@ -655,29 +661,30 @@ class ContextSession:
                 cluster, replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
             )
 
-    async def check_tokens(self, options: CheckOptions | None = None) -> None:
+    async def check_tokens(self, options: CheckOptions | None = None, *, is_requested: bool = False) -> None:
         """Compare the context's tokens with each other; results are published as they arrive."""
+        await self._token_turns.run(partial(self._check_tokens, options), options, is_requested=is_requested)
+
+    async def _check_tokens(self, options: CheckOptions | None) -> bool:
         from hsmctl.screens.state.facts.sync_check import CheckOptions
         from hsmctl.screens.state.session.run_sync_check import run_check
 
-        if options is None and self.fleet.check(None).running:
-            return
-        async with self._checking_tokens:
-            check = replace(self.fleet.check(None), running=True, options=options)
-            self._set_fleet(self.fleet._replace(token_check=check))
-            names = tuple(token.name for token in self.connection.context.tokens)  # so that no cluster is read
-            request = replace(options or CheckOptions(), names=names, reads_tokens=True)
-            try:
-                async for latest in run_check(self.connection, None, check, request):
-                    check = latest
-                    self._set_fleet(self.fleet._replace(token_check=check))
-                check = replace(check, error=None)
-            except HsmctlError as error:
-                self._complete_hint(error, None)
-                check = replace(check, error=error)
-            finally:
-                check = replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
+        check = replace(self.fleet.check(None), running=True, options=options)
+        self._set_fleet(self.fleet._replace(token_check=check))
+        names = tuple(token.name for token in self.connection.context.tokens)  # so that no cluster is read
+        request = replace(options or CheckOptions(), names=names, reads_tokens=True)
+        try:
+            async for latest in run_check(self.connection, None, check, request):
+                check = latest
                 self._set_fleet(self.fleet._replace(token_check=check))
+            check = replace(check, error=None)
+        except HsmctlError as error:
+            self._complete_hint(error, None)
+            check = replace(check, error=error)
+        finally:
+            check = replace(check, waiting_for=frozenset(), running=False, ended=self.connection.clock.now())
+            self._set_fleet(self.fleet._replace(token_check=check))
+        return True
 
     async def apply(self, plan: Plan, playbook: Playbook) -> RunningChange:
         """Apply a plan, publish its progress, and return the result."""

@@ -49,12 +49,12 @@ class LabSession(ContextSession):
         if not is_lab_stopped(self.connection):
             await super().read_unfinished()
 
-    async def check(self, cluster: Cluster, options: CheckOptions | None = None) -> None:
+    async def check(self, cluster: Cluster, options: CheckOptions | None = None, *, is_requested: bool = False) -> None:
         """Compare the keys of a cluster's HSMs, or report that the lab is stopped."""
         if is_lab_stopped(self.connection):
             self._set_fleet(self.fleet)
         else:
-            await super().check(cluster, options)
+            await super().check(cluster, options, is_requested=is_requested)
 
     def _set_fleet(self, fleet: FleetState) -> None:
         """Publish a snapshot.

@@ -124,6 +124,17 @@ class FleetScreen(OverallScreen):
         return self.cluster.cluster_id if self.cluster else None
 
     @property
+    def is_reading_rows(self) -> bool:
+        """Always False: the sessions read the clusters."""
+        return False
+
+    @property
+    def awaits_status(self) -> bool:
+        """Whether the problems that order the clusters are not known yet in some context."""
+        fleets = [session.fleet for session in self._sessions.members]
+        return any(fleet.clusters and fleet.status_read_at is None for fleet in fleets)
+
+    @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer, which suggest the next step for the selected row."""
         if self.token:
@@ -165,6 +176,7 @@ class FleetScreen(OverallScreen):
         self._sessions = sessions
         self._last_known = _last_known_state(sessions)
         self.clusters.show((), ())
+        self.clusters.begin_first_reading()
         self.update_data(sessions.fleet)
 
     def show(self) -> None:
@@ -291,6 +303,7 @@ class FleetScreen(OverallScreen):
             self.navigation.open_problem(self._selected_problem)
         elif self.token:
             self.hsmctl_app.go_to_token(KEY.name, self.token)
+            self.hsmctl_app.let_screen_ask()
         elif self.cluster is None:
             self.action_describe()
         else:

@@ -122,6 +122,11 @@ class OverviewScreen(ClusterBaseScreen):
         return self.fleet.status_read_at or self.fleet.read_at
 
     @property
+    def is_reading_rows(self) -> bool:
+        """Always False: the screen itself reads only the events, which cannot be selected."""
+        return False
+
+    @property
     def current_commands(self) -> tuple[UiCommand, ...]:
         """Return the commands for the footer."""
         fix = (FIX,) if self.problem else ()

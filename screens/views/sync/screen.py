@@ -220,6 +220,12 @@ class SyncScreen(ClusterOrTokenScreen):
         return commands
 
     @property
+    def is_reading_rows(self) -> bool:
+        """Whether the first check is running, or is about to."""
+        is_checking = any(worker.group == "check" and not worker.is_finished for worker in self.workers)
+        return is_checking and super().check.ended is None
+
+    @property
     def reloads_by_itself(self) -> bool:
         """Always False: a check logs in to the HSMs, so it is not repeated on a timer."""
         return False

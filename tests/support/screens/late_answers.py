@@ -21,7 +21,9 @@ _SLEEP = 0.02
 class LateAnswers:
     """Delays the calls of connections, and notes those that would have held up the UI."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, failing: float = _FAILING, delays: tuple[float, ...] = _DELAYS) -> None:
+        self._failing = failing
+        self._delays = delays
         self._random = random.Random(seed)
         self._ui_thread = threading.current_thread()
         self.on_ui_thread: set[str] = set()
@@ -52,8 +54,8 @@ class LateAnswers:
         if threading.current_thread() is self._ui_thread:
             self.on_ui_thread.add(name)
             return
-        time.sleep(self._random.choice(_DELAYS))
-        if self._random.random() < _FAILING:
+        time.sleep(self._random.choice(self._delays))
+        if self._random.random() < self._failing:
             raise Unreachable(name, "no answer", "try again")
 
 

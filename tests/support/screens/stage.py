@@ -80,6 +80,7 @@ class Stage:
 
     async def settle(self) -> None:
         """Wait until all requests are answered, and those that follow from the answers, and the screen is drawn."""
+        await self.until(lambda: not self.app.key_queue.waits_for_list, "the list")
         await self._answered()
         await self.pilot.pause()
         deadline = time.monotonic() + HELD_AFTER
@@ -87,12 +88,9 @@ class Stage:
             await self.pilot.pause()
 
     async def press(self, *keys: str) -> None:
-        """Press keys, each after the screen has read its data, and wait until their requests are answered."""
-        for key in keys:
-            await self.pilot.press(key)
-            deadline = time.monotonic() + HELD_AFTER
-            while self._is_screen_reading and time.monotonic() < deadline:
-                await self.pilot.pause(0.01)
+        """Press keys and wait until they are delivered and their requests are answered."""
+        await self.pilot.press(*keys)
+        await self.until(lambda: not self.app.key_queue.waits_for_list, "the list")
         await self._answered()
 
     async def enter(self, line: str) -> None:
@@ -117,16 +115,10 @@ class Stage:
             return
         await self.pilot.pause()
         while not reached():
+            assert self.app.bug is None, f"the app has ended with {self.app.bug!r}"
             waited = time.monotonic() - began
             assert waited < PATIENCE, f"{what} is not on the screen:\n{self.text}"
             await self.pilot.pause(max(0.01, waited / 10))  # each look draws the screen
-
-    @property
-    def _is_screen_reading(self) -> bool:
-        """Whether the screen on top waits for its own data. A window's workers may be waiting for the next key."""
-        if not self.app.screen_stack or self.app.screen.is_modal:
-            return False
-        return any(worker.node is self.app.screen and not worker.is_finished for worker in self.app.workers)
 
     async def _answered(self) -> None:
         """A request that waits for a window which stayed open fails the test, instead of holding up the suite."""
@@ -173,6 +165,7 @@ async def staged(
     """Run the app with a connection and further options; without `start_on` it stays on the list of clusters."""
     app = HsmctlApp(connection, **{"start_on": "", **options})
     app.key_queue.reaction_seconds = 0.0  # a test reads a plan at once
+    app.key_queue.list_seconds = HELD_AFTER
     async with app.run_test(size=size, notifications=True) as pilot:
         stage = Stage(app, pilot)
         if settled:
