@@ -27,6 +27,7 @@ from hsmctl.net.rules.cidr import Address
 from hsmctl.net.rules.client_vpn import ClientVpn
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
 from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm
+from hsmctl.net.rules.members import nat_routes, resolve_subnet_to_range
 from hsmctl.net.rules.on_premises import backup_attachments, site_gateways
 from hsmctl.net.rules.pods import node_of
 from hsmctl.net.rules.route import RouteTable, TargetKind, choose_route, unread_lists
@@ -147,6 +148,7 @@ class _Round:
 
     def _follow_between(self, client: Client, family: int) -> None:
         """Follow the paths from every HSM to the client and back."""
+        self._query_sending_nat_gateways(resolve_subnet_to_range(self._snapshot, client, family))
         for client_part in split_client(client, family, self._snapshot):
             for hsm in self._hsms:
                 client_end = locate_client(self._snapshot, client_part, family, hsm).endpoint
@@ -167,6 +169,14 @@ class _Round:
                     self._follow_outside(client_end, hsm)
                     if client.links:  # they need not be on the reply's way
                         self._follow_site_gateways(hsm.vpc_id, client_end)
+
+    def _query_sending_nat_gateways(self, client: Client) -> None:
+        """Ask for the NAT gateways that may send from a client's range. Their paths are those of their subnets."""
+        if client.cidr is None:
+            return
+        for hsm in self._hsms:
+            for gateway_id, vpc_id in nat_routes(self._snapshot, client, client.cidr, hsm).items():
+                self._needed.add(NetworkKind.NAT_GATEWAYS, self._region(vpc_id), SelectBy.BY_ID, gateway_id)
 
     def _follow_outside(self, client: Endpoint, hsm: Endpoint) -> None:
         """Follow the reply to an address that no known subnet has, and look for it in the connected networks.

@@ -30,6 +30,7 @@ LEFT_BEHIND = {
     "a database": {"Description": "RDSNetworkInterface", "RequesterManaged": True},
     "a proxy": {"Description": "Network interface for DBProxy shop", "RequesterManaged": True},
     "a NAT gateway": {"InterfaceType": "nat_gateway", "Groups": []},
+    "a load balancer": {"InterfaceType": "network_load_balancer", "Groups": []},
 }
 
 

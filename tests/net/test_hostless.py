@@ -6,15 +6,20 @@ from dataclasses import replace
 import pytest
 from support.net.collected_networks import answers, collect
 from support.net.connectivity import codes, deciding, row, scenario
+from support.net.inspected_networks import private_nat_as_client
 from support.net.net_cli import data_of, net, world_of
 from support.net.network_rows import allowed, group, interface, subnet
 from support.net.network_world import SnapshotNetwork
+from support.net.printed_commands import run_command
 
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.net.explain import explain, load
 from hsmctl.net.rules.finding import FindingCode, Invisible
+from hsmctl.status.rules.client_findings import judge_reach
+from hsmctl.status.rules.facts import ClientReach
 
 DETACHED = {"Status": "available"}
+NAT_ROUTE = {"DestinationCidrBlock": "0.0.0.0/0", "NatGatewayId": "nat-1", "State": "active"}
 SOURCES = ("sg-task", "subnet-tasks", "10.1.12.0/24")
 
 
@@ -177,6 +182,80 @@ def test_a_client_without_hosts_is_checked_if_others_connect_from_it(source, sig
 @pytest.mark.parametrize("source", ["10.1.12.7/32", "172.16.0.0/24"])
 def test_one_address_or_a_range_outside_aws_is_checked_without_hosts(source):
     assert check(unadmitted(), source).verdict == "blocked"
+
+
+def behind_unadmitted_nat():
+    document = private_nat_as_client()
+    admit_only(document, cidrs=["10.1.11.0/24"])
+    return document
+
+
+def test_only_the_addresses_of_a_private_nat_gateway_are_judged():
+    document = private_nat_as_client()
+    admit_only(document, cidrs=["10.1.9.9/32"])
+    assert check(document, "10.1.8.0/23").verdict == "reachable"
+    row(document, "NatGateways", "nat-1")["NatGatewayAddresses"].append({"PrivateIp": "10.1.9.10"})
+    assert check(document, "10.1.8.0/23").verdict == "degraded"
+
+
+def test_the_fix_for_a_private_nat_gateway_works():
+    document = behind_unadmitted_nat()
+    run_command(document, check(document, "10.1.9.0/24").primary.fix)
+    assert check(document, "eni-c").verdict == "reachable"
+
+
+@pytest.mark.parametrize(
+    ("section", "name", "fields"),
+    [
+        pytest.param("NatGateways", "nat-1", {"ConnectivityType": "public"}, id="public"),
+        pytest.param(
+            "RouteTables", "rtb-c", {"Routes": [NAT_ROUTE | {"DestinationCidrBlock": "172.16.0.0/12"}]}, id="for others"
+        ),
+        pytest.param("RouteTables", "rtb-c", {"Routes": [NAT_ROUTE | {"State": "blackhole"}]}, id="deleted"),
+    ],
+)
+def test_any_other_nat_gateway_leaves_the_note_which_says_so(section, name, fields):
+    document = behind_unadmitted_nat()
+    row(document, section, name).update(fields)
+    pair = check(document, "10.1.9.0/24")
+    assert doubts(pair) == {Invisible.NO_HOSTS}
+    (note,) = judge_reach("cluster-1", ClientReach(verdicts={"app": pair.verdict}, causes={"app": pair.findings[0]}))
+    assert "counts only if the source is its address or its group" in note.says
+
+
+@pytest.mark.parametrize(("association", "doubt"), [({}, None), ({"PublicIp": "203.0.113.9"}, Invisible.NO_HOSTS)])
+def test_a_nat_gateway_that_was_not_read_is_a_doubt_unless_it_is_public(association, doubt):
+    document = behind_unadmitted_nat()
+    row(document, "NetworkInterfaces", "eni-nat")["Association"] = association
+    collected = collect(document, SnapshotNetwork(document["snapshot"]), "10.1.9.0/24").document
+    collected["snapshot"]["NatGateways"] = None
+    assert doubts(answers(collected)[0]) == {doubt}
+
+
+def test_a_private_nat_gateway_does_not_stand_for_a_part_outside_aws():
+    assert check(private_nat_as_client(), "10.0.0.0/8").verdict == "blocked"
+
+
+def test_hosts_decide_beside_a_private_nat_gateway():
+    document = private_nat_as_client()
+    document["snapshot"]["NetworkInterfaces"].append(interface("eni-host", "sn-nat", "10.1.9.20", "sg-c"))
+    admit_only(document, cidrs=["10.1.9.9/32"])
+    assert check(document, "10.1.9.0/24").verdict == "blocked"
+
+
+@pytest.mark.parametrize("source", ["10.1.9.9", "10.1.9.9/32", "eni-nat"])
+def test_a_public_nat_gateway_is_judged_if_the_source_names_it(source):
+    document = private_nat_as_client()
+    row(document, "NatGateways", "nat-1")["ConnectivityType"] = "public"
+    assert check(document, source).verdict == "reachable"
+    admit_only(document, groups=["sg-hsm"])
+    assert check(document, source).verdict == "blocked"
+
+
+def test_the_fix_for_one_interface_of_a_function_says_that_it_will_not_last():
+    document = unadmitted(task() | {"InterfaceType": "lambda"})
+    assert "Lambda changes its addresses" in check(document, "eni-t5").primary.sentence
+    assert "Lambda" not in check(document, "subnet-tasks").primary.sentence
 
 
 def test_a_service_does_not_stand_for_the_hosts_of_an_empty_subnet():

@@ -5,13 +5,21 @@ from __future__ import annotations
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import (
+    add_arm,
     add_subnet,
     admit_only,
+    appliance_at_client,
+    appliance_before_site,
     appliance_with_tunnel,
     appliance_with_two_arms,
     behind_nat,
+    firewall_before_vpn,
     inspected,
+    lose_tunnels,
+    peering_beside_nat_instances,
+    sd_wan,
     tunnel_between_vpcs,
+    vpn_beside_nat_instance,
     with_appliance,
 )
 from support.net.network_cases import SITE
@@ -229,6 +237,118 @@ def test_no_tunnel_is_assumed_in_place_of_a_deleted_peering() -> None:
     for table_id, cidr in (("rtb-in", "10.0.0.0/16"), ("rtb-out", "10.1.0.0/16")):
         row(document, "RouteTables", table_id)["Routes"].append(route(cidr, "pcx-1") | {"State": "blackhole"})
     assert as_collected(document).verdict == "blocked"
+
+
+def use_default_route(document: Document, table_id: str) -> Document:
+    """Widen a table's last route, which leads to an appliance."""
+    row(document, "RouteTables", table_id)["Routes"][-1]["DestinationCidrBlock"] = ANYWHERE
+    return document
+
+
+def test_a_default_route_is_no_tunnel_to_another_vpc_until_it_has_its_own() -> None:
+    document = use_default_route(tunnel_between_vpcs(), "rtb-c")
+    assert "If eni-in has the tunnel, give 10.0.0.0/16 a route of its own" in as_collected(document).primary.sentence
+    row(document, "RouteTables", "rtb-c")["Routes"].append(route("10.0.0.0/16", "eni-in"))
+    assert is_only_a_note(document)
+
+
+def test_a_default_route_may_be_a_tunnel_to_a_site_that_no_gateway_may_serve() -> None:
+    document = use_default_route(appliance_with_tunnel(), "rtb-h")
+    assert is_only_a_note(document)
+    assert is_only_a_note(add_partner(document))
+
+
+def test_a_default_route_is_no_tunnel_beside_a_vpn_that_is_down() -> None:
+    document = add_partner(use_default_route(appliance_with_tunnel(), "rtb-h"), is_up=False, static=False)
+    row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = []
+    pair = as_collected(document)
+    assert pair.verdict == "blocked"
+    assert "If eni-in has the tunnel, give 192.168.50.7/32 a route of its own" in pair.primary.sentence
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(SITE, "eni-in"))
+    assert is_only_a_note(document)
+
+
+def test_a_nat_instance_does_not_hide_a_vpn_that_was_destroyed_with_its_route() -> None:
+    document = vpn_beside_nat_instance()
+    lose_tunnels(document)
+    document["snapshot"]["VpnConnections"] = []
+    row(document, "RouteTables", "rtb-h")["PropagatingVgws"] = []
+    assert as_collected(document).verdict == "blocked"
+
+
+def test_the_dead_vpn_behind_a_firewall_is_named_once() -> None:
+    document = firewall_before_vpn()
+    lose_tunnels(document)
+    (down,) = [found for found in as_collected(document).findings if found.code is FindingCode.VPN_TUNNELS_ALL_DOWN]
+    assert "If eni-in has the tunnel" in down.sentence
+
+
+def test_a_firewall_does_not_hide_a_deleted_vpn_while_its_subnet_has_the_sites_route() -> None:
+    document = appliance_before_site()
+    lose_tunnels(document)
+    document["snapshot"]["VpnConnections"] = []
+    row(document, "TransitGatewayAttachments", "att-x")["State"] = "deleted"
+    assert as_collected(document).verdict == "blocked"
+
+
+def test_a_firewall_does_not_hide_the_way_to_a_link_that_is_not_checked() -> None:
+    document = firewall_before_vpn()
+    row(document, "TransitGatewayAttachments", "att-x")["ResourceType"] = "connect"
+    row(document, "TransitGatewayAttachments", "att-h")["State"] = "failed"
+    assert "att-h" in {name for found in as_collected(document).findings if found.blocks for name in found.evidence}
+
+
+@pytest.mark.parametrize("cidr", [ANYWHERE, "192.168.0.0/16", SITE])
+def test_a_route_to_a_gateway_that_leads_back_rules_out_no_tunnel(cidr: str) -> None:
+    document = add_partner(sd_wan())
+    row(document, "RouteTables", "rtb-in")["Routes"][-1:] = [route("10.0.0.0/16", "tgw-1"), route(cidr, "tgw-1")]
+    assert is_only_a_note(document)
+
+
+@pytest.mark.parametrize(("to_appliance", "to_gateway"), [(SITE, "192.0.0.0/8"), (ANYWHERE, ANYWHERE)])
+def test_a_wide_route_to_the_gateway_of_other_sites_rules_out_no_tunnel(to_appliance: str, to_gateway: str) -> None:
+    document = add_partner(scenario("transit") | {"client": scenario("vpn")["client"]})
+    add_arm(document, "in", "vpc-h", "10.0.20.0/28", route(to_gateway, "tgw-1"))
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(to_appliance, "eni-in"))
+    admit_only(document, SITE)
+    assert is_only_a_note(document)
+
+
+def test_the_fix_for_a_lost_route_goes_before_a_nat_instance() -> None:
+    document = peering_beside_nat_instances()
+    del row(document, "RouteTables", "rtb-c")["Routes"][-2]
+    problem = as_collected(document).primary
+    assert "create-route --route-table-id rtb-c " in problem.fix
+    assert "tunnel" not in problem.sentence
+    run_command(document, problem.fix)
+    assert as_collected(document).verdict == "reachable"
+
+
+def test_no_fix_bypasses_a_firewall_that_is_also_the_way_to_the_internet() -> None:
+    document = use_default_route(appliance_at_client(), "rtb-c")
+    row(document, "RouteTables", "rtb-in")["Routes"][-1] = route(ANYWHERE, "igw-1")
+    assert "create-route --route-table-id rtb-in " in as_collected(document).primary.fix
+
+
+def test_a_lost_return_route_between_two_appliances_is_no_loop() -> None:
+    document = tunnel_between_vpcs()
+    row(document, "RouteTables", "rtb-in")["Routes"].append(route("10.0.0.0/16", "eni-in"))
+    row(document, "RouteTables", "rtb-h")["Routes"].pop()
+    pair = as_collected(document)
+    assert FindingCode.RT_LOOP not in codes(pair)
+    assert finding(pair, FindingCode.RT_NO_ROUTE).evidence[0] == "rtb-h"
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_deleted_peering_is_drawn_as_blocked_beside_its_successor(is_listed: bool) -> None:
+    document = scenario("peering")
+    (peering,) = peerings = document["snapshot"]["VpcPeeringConnections"]
+    peerings.append(peering | {"VpcPeeringConnectionId": "pcx-2"})
+    peering["Status"] = {"Code": "deleted"}
+    if not is_listed:
+        peerings.remove(peering)
+    row(document, "RouteTables", "rtb-c")["Routes"][-1]["State"] = "blackhole"
+    assert [hop.verdict for hop in as_collected(document).forward.hops if hop.id == "pcx-1"] == ["blocked"]
 
 
 def test_an_appliance_may_send_through_another_interface() -> None:

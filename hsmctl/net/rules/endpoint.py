@@ -123,6 +123,8 @@ class Interface:
     of_pods: bool = False
     """Whether the VPC CNI of EKS made it for the pods of a node."""
     of_client_vpn: bool = False
+    of_nat_gateway: bool = False
+    of_lambda: bool = False
     has_public_address: bool = False
 
     @classmethod
@@ -150,6 +152,8 @@ class Interface:
             may_be_of_kms=is_of_service(row) and is_kms_description(row.text("Description")),
             of_pods=is_cni_description(row.text("Description")),
             of_client_vpn=service_description(row) == CLIENT_VPN_DESCRIPTION,
+            of_nat_gateway=row.text("InterfaceType") in ("nat_gateway", "natGateway"),
+            of_lambda=row.text("InterfaceType") == "lambda",
             has_public_address=row.row("Association").has("PublicIp"),
         )
 
@@ -321,6 +325,11 @@ class Endpoint:
         if self.vpc_id and not self.is_gateway:
             return None
         return ()
+
+    @property
+    def has_own_groups(self) -> bool:
+        """Whether security groups filter what it sends. A NAT gateway has none, nor have some load balancers."""
+        return self.interface is not None and self.interface.group_ids != ()
 
     @property
     def prefixes(self) -> tuple[Cidr, ...]:

@@ -31,6 +31,7 @@ from hsmctl.net.rules.client_vpn import ClientVpn, check_client_vpn, translation
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint
 from hsmctl.net.rules.finding import (
     OUTAGES,
+    WHEN_GATEWAYS_COUNT,
     Direction,
     FindingCode,
     HopKind,
@@ -53,11 +54,14 @@ from hsmctl.net.rules.locate import locate_client, locate_client_vpn, locate_hsm
 from hsmctl.net.rules.members import (
     bystanders,
     had_pods,
+    has_gateways,
     is_fully_visible,
     is_known_empty,
     is_known_vacant,
     members_by_part,
     members_of_group,
+    nat_routes,
+    nat_senders,
     resolve_subnet_to_range,
 )
 from hsmctl.net.rules.missing_data import ACTIONS, not_read_finding
@@ -149,6 +153,7 @@ class _PairCheck:
         subnets of a range that only pods use, because a pod there would have its node's address too.
 
         A range without any host raises no alarm, because nothing shows which subnets and addresses its hosts will use.
+        But if private NAT gateways send from it, their addresses stand for the range.
         """
         try:
             parts = split_range(cidr, self._snapshot.prefixes())
@@ -158,6 +163,9 @@ class _PairCheck:
         candidates = members_by_part(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
         by_part = {part: self._nearest_members(part, members) for part, members in candidates.items()}
         all_members = [member for members in by_part.values() for member in members]
+        is_vacant = is_known_vacant(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
+        if is_vacant and (of_gateways := self._check_nat_gateways(cidr)):
+            return self._with_bystanders(self._merge_results(of_gateways), ())
         if self._hsm and not all_members and had_pods(self._snapshot, self.client, cidr, self._hsm.vpc_id):
             sentence = f"no pod runs in {self.client.name} now, and the path of a pod depends on its node."
             return self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
@@ -170,18 +178,31 @@ class _PairCheck:
             elif pod_vpc_ids.isdisjoint(subnet.vpc_id for subnet in self._snapshot.subnets_at(part.address)):
                 results[part] = self._check_empty_part(part, vacancy)
         pairs = self._merge_results(results)
-        if self._is_false_alarm(pairs, cidr, parts):
+        if is_vacant and self._is_false_alarm(pairs):
             sentence = f"no host is in {self.client.name} now. To check a future host, give its address as the client."
-            pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
+            note = _no_hosts_finding(self.client.name, f"{sentence} {WHEN_GATEWAYS_COUNT}.")
+            pairs = self._unchecked_results(
+                replace(note, skips_gateways=has_gateways(self._snapshot, self.client, cidr))
+            )
         return self._with_bystanders(pairs, all_members)
 
-    def _is_false_alarm(self, pairs: Sequence[PairResult], cidr: Cidr, parts: Sequence[Cidr]) -> bool:
-        """Return whether the results for a range report a fault that concerns no host."""
+    def _check_nat_gateways(self, cidr: Cidr) -> dict[Cidr, tuple[PairResult, ...]]:
+        """Check the private NAT gateways that send from a range. A connection may get any address of its gateway."""
+        results: dict[Cidr, tuple[PairResult, ...]] = {}
+        for gateway_id in nat_routes(self._snapshot, self.client, cidr, self._hsm) if self._hsm else ():
+            if gateway_id not in self._snapshot.nat_gateways:
+                gap = not_read_finding("NatGateways", f"the subnet and address of {gateway_id}", Direction.FORWARD)
+                results[cidr] = self._unchecked_results(gap)
+            elif by_address := self._check_members(nat_senders(self._snapshot, gateway_id, cidr)):
+                by_port = zip(*by_address.values(), strict=True)
+                results[min(by_address)] = tuple(merge_alternatives(pairs, NetSeverity.DEGRADED) for pairs in by_port)
+        return results
+
+    def _is_false_alarm(self, pairs: Sequence[PairResult]) -> bool:
+        """Return whether the results for a vacant range report a fault that concerns no host."""
         if self._query.expects_hosts or all(pair.visible_verdict is NetVerdict.REACHABLE for pair in pairs):
             return False
-        if may_be_on_premises(pairs):  # AWS does not show the hosts of a site
-            return False
-        return is_known_vacant(self._snapshot, self.client, cidr, parts, self._query.hsm_interfaces)
+        return not may_be_on_premises(pairs)  # AWS does not show the hosts of a site
 
     def _nearest_members(self, part: Cidr, candidates: Sequence[Endpoint]) -> list[Endpoint]:
         """Return the members of a part that are meant if several VPCs have its addresses."""
@@ -367,12 +388,12 @@ def _blocked_behind_public_nat(forward: PacketPath, pair: PairResult) -> bool:
     """Return whether the path passes a public NAT gateway and is blocked after it or on the way back.
 
     `public_nat_step` is the index in `forward.steps` at which the packet reaches that gateway. The hops of the result
-    have the client, and its security groups if it has an interface, before those steps. The slices leave out the client
+    have the client, and its security groups if it has any, before those steps. The slices leave out the client
     and the HSM, the first and last hop of each direction, because findings about those two do not count.
     """
     if forward.public_nat_step is None:
         return False
-    hops_before_steps = 2 if forward.sender.interface else 1  # the client and its security groups
+    hops_before_steps = 2 if forward.sender.has_own_groups else 1  # the client and its security groups
     hops = (*pair.forward.hops[hops_before_steps + forward.public_nat_step : -1], *pair.reply.hops[1:-1])
     return any(hop.verdict is NetVerdict.BLOCKED for hop in hops)
 
@@ -409,8 +430,20 @@ def _check_paths(
     pairs = []
     for port in query.ports:
         forward_hops = tuple(_add_reasons(forward, _check_first_packet(forward.snapshot, forward, port)))
-        pairs.append(_pair_result(query, port, ends, forward_hops, reply_hops, remarks))
+        pair = _pair_result(query, port, ends, forward_hops, reply_hops, remarks)
+        pairs.append(_with_tunnel_advice(pair, reply.tunnel_advice | forward.tunnel_advice))
     return tuple(pairs)
+
+
+def _with_tunnel_advice(pair: PairResult, advice_by_sentence: Mapping[str, str]) -> PairResult:
+    """Add the advice to the findings of either direction, after those that both have in common were merged."""
+    if not advice_by_sentence:
+        return pair
+    findings = []
+    for finding in pair.findings:
+        advice = advice_by_sentence.get(finding.sentence)
+        findings.append(replace(finding, sentence=f"{finding.sentence} {advice}") if advice else finding)
+    return replace(pair, findings=tuple(findings))
 
 
 def _add_reasons(forward: PacketPath, hops: Iterable[CheckedHop]) -> Iterator[CheckedHop]:
@@ -479,7 +512,7 @@ def _check_first_packet(snapshot: Snapshot, forward: PacketPath, port: int) -> I
     """
     client = forward.sender
     hsm = forward.flow.destination
-    if client.interface is not None:
+    if client.has_own_groups:
         egress = Opening(egress=True, near=client, far=hsm, port=port, references=forward.references)
         yield _group_hop(egress, check_opening(egress, snapshot.groups))
     yield from forward.hops_for_ports((port, port))

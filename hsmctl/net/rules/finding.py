@@ -230,6 +230,9 @@ class Invisible(StrEnum):
     """The same for a part of a range, whose other parts have hosts."""
 
 
+WHEN_GATEWAYS_COUNT = "A public NAT gateway or a load balancer counts only if the source is its address or its group"
+
+
 class Direction(StrEnum):
     """The packets that a finding concerns: the client's requests, the HSM's replies, or both."""
 
@@ -294,6 +297,8 @@ class NetFinding:
     """The region in which the fix must be run; like `account`, empty if unknown or irrelevant."""
     invisible: Invisible | None = None
     """Why the finding is unknown, if AWS can never show that."""
+    skips_gateways: bool = False
+    """Whether it calls a range empty that has a NAT gateway or a load balancer."""
 
     def with_fix_of(self, cause: NetFinding) -> NetFinding:
         """Return this finding with the fix of the one that explains it."""

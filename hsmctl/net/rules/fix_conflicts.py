@@ -11,6 +11,7 @@ from hsmctl.net.rules.cidr import Cidr
 from hsmctl.net.rules.route import RouteChoice, RouteTable, TargetKind
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_gateway import TransitRoute, prefixes_by_attachment
+from hsmctl.net.rules.tunnels import sends_to_internet
 
 _WAYS_TO_INTERNET = (TargetKind.INTERNET, TargetKind.NAT)
 
@@ -58,6 +59,8 @@ def _taken_vpc_routes(snapshot: Snapshot, table: RouteTable, changed: RouteTable
 
 def _taken_vpc_route(snapshot: Snapshot, table: RouteTable, loser: RouteChoice, cidr: Cidr) -> Iterator[str]:
     route = loser.route
+    if cidr.bits and sends_to_internet(snapshot, route, cidr.address):
+        return
     if route.inspects:
         yield f"a route for {cidr} in {table.id} would bypass {route.target}"
     elif not cidr.bits:

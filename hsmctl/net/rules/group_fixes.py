@@ -46,6 +46,8 @@ def inbound_rule_fix(hsm: Endpoint, client: Endpoint, port: int, *, by_group: bo
     command = _authorize_command("ingress", group_id, port, _ranges_argument(client.prefixes))
     if client.shared_with:
         return GroupFix(command, f" The fix also admits {client.shared_with}.")
+    if client.interface and client.interface.of_lambda and not client.ranges:
+        return GroupFix(command, " Lambda changes its addresses, so give the function's group or subnet as the source.")
     return GroupFix(command)
 
 

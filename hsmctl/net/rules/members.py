@@ -2,7 +2,8 @@
 
 `explain.py` checks the path of each such member separately. HSMs (`hsm_interface_ids`) are never members. The
 interface of an AWS service is a *bystander*, which decides nothing, unless it is a key store's in a group without
-hosts. A detached interface counts only if the client is its address.
+hosts. A range without hosts may have private NAT gateways, which then send for it. A detached interface counts only if
+the client is its address.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from dataclasses import replace
 from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Client, ClientKind, Endpoint, Interface, Subnet
 from hsmctl.net.rules.interface_roles import InterfaceRole
+from hsmctl.net.rules.route import TargetKind, choose_route
 from hsmctl.net.rules.snapshot import Snapshot
 
 
@@ -80,7 +82,7 @@ def members_by_part(
     """
     in_range = [other for other in _in_range(snapshot, client, cidr) if other.id not in hsm_interface_ids]
     if cidr == cidr.address.host:  # the client names this interface
-        members = [other for other in in_range if other.group_ids != ()]
+        members = [other for other in in_range if other.group_ids != () or other.role is InterfaceRole.GATEWAY]
     else:
         in_range = [other for other in in_range if other.role is not InterfaceRole.DETACHED]
         members = _senders_in_range(in_range)
@@ -95,6 +97,39 @@ def members_by_part(
         if in_part or service_subnet_ids.isdisjoint(subnet.id for subnet in snapshot.subnets_at(part.address)):
             by_part[part] = in_part
     return by_part or {part: [] for part in parts}
+
+
+def nat_routes(snapshot: Snapshot, client: Client, cidr: Cidr, hsm: Endpoint) -> dict[str, str]:
+    """Return the NAT gateways to which a route leads the HSM's address, each with its VPC.
+
+    Only the VPCs count in which the range has the interface of a NAT gateway without a public address.
+    """
+    interfaces = (other for other in (snapshot.interfaces or {}).values() if other.of_nat_gateway)
+    vpc_ids = {
+        snapshot.vpc_of(other) for other in interfaces if other.address_in(cidr) and not other.has_public_address
+    }
+    if client.vpc_id:
+        vpc_ids &= {client.vpc_id}
+    vpcs_by_gateway = {}
+    for table in snapshot.tables.values():
+        choice = choose_route(table, hsm.address) if table.vpc_id in vpc_ids else None
+        if choice and choice.route.kind is TargetKind.NAT and choice.route.state != "blackhole":
+            vpcs_by_gateway[choice.route.target] = table.vpc_id
+    return vpcs_by_gateway
+
+
+def nat_senders(snapshot: Snapshot, gateway_id: str, cidr: Cidr) -> list[Endpoint]:
+    """Return a private NAT gateway with each of its addresses in the range; nothing for any other gateway."""
+    gateway = snapshot.nat_gateways.get(gateway_id)
+    if gateway is None or gateway.public or gateway.subnet_id not in snapshot.subnets:
+        return []
+    subnet = snapshot.subnets[gateway.subnet_id]
+    return [gateway.sender(address, subnet) for address in gateway.addresses if cidr.holds(address)]
+
+
+def has_gateways(snapshot: Snapshot, client: Client, cidr: Cidr) -> bool:
+    """Return whether a range has an interface from which others may connect, such as a load balancer's."""
+    return bool(_with_role(_in_range(snapshot, client, cidr), InterfaceRole.GATEWAY))
 
 
 def had_pods(snapshot: Snapshot, client: Client, cidr: Cidr, hsm_vpc_id: str) -> bool:

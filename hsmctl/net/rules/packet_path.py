@@ -17,7 +17,7 @@ from typing import NamedTuple, TypeVar
 
 from hsmctl.net.rules.acl import Crossing, PortRange, check_crossing
 from hsmctl.net.rules.endpoint import Endpoint, Interface, Subnet
-from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, verdict_of
+from hsmctl.net.rules.finding import Direction, Hop, HopKind, NetFinding, NetVerdict, verdict_of
 from hsmctl.net.rules.middleboxes import NAT_PORTS
 from hsmctl.net.rules.missing_data import not_read_finding
 from hsmctl.net.rules.on_premises import SiteGateway, SiteLinks, check_gateway_links, possible_gateways
@@ -56,6 +56,8 @@ class PathStep:
     crossing: Crossing | None = None
     openings: list[Opening] = field(default_factory=list)
     """The request as the security groups of an appliance see it, on its way in and out."""
+    is_gone: bool = False
+    """Whether the hop no longer exists. It is blocked then, even if only the route to it has a finding."""
 
 
 class PacketPath:
@@ -88,6 +90,8 @@ class PacketPath:
         self.site_gateway: SiteGateway | None = None
         self.unmodelled = ""
         """The id of the resource, such as a Connect attachment, behind which hsmctl cannot follow the packet."""
+        self.tunnel_advice: dict[str, str] = {}
+        """By the sentence of a finding that holds only if an appliance has no tunnel: what to do if it has one."""
 
     @property
     def direction(self) -> Direction:
@@ -274,7 +278,8 @@ class PacketPath:
                 denial = check_passage(replace(opening, port=span[0]), self.snapshot.groups)
                 if denial is not None:
                     findings += (denial,)
-            yield make_hop(step.kind, step.id, findings, step.leads_to), findings
+            hop = make_hop(step.kind, step.id, findings, step.leads_to)
+            yield hop._replace(verdict=NetVerdict.BLOCKED) if step.is_gone else hop, findings
 
 
 def make_hop(kind: HopKind, identifier: str, findings: Sequence[NetFinding], leads_to: str = "") -> Hop:

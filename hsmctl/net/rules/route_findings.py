@@ -155,6 +155,11 @@ def middlebox(identifier: str, kind: str, direction: Direction) -> NetFinding:
     return make_finding(FindingCode.RT_MIDDLEBOX, direction, sentence, evidence=(identifier,), fix=fix)
 
 
+def tunnel_advice(path: PacketPath, to_appliance: Route) -> str:
+    """Return the sentence for an alarm that is false if the appliance has a tunnel to the destination."""
+    return f"If {to_appliance.target} has the tunnel, give {_missing_route_prefix(path)} a route of its own to it."
+
+
 def routing_loop(subnet_id: str, destination: Endpoint, direction: Direction) -> NetFinding:
     """Report a packet that returns to a subnet, and so takes the same route until its hop limit ends it."""
     return make_finding(
@@ -245,11 +250,13 @@ def missing_route(path: PacketPath, table: RouteTable, subnet: Subnet) -> Iterat
 
 
 def unsuitable_target(path: PacketPath, table: RouteTable, route: Route) -> Iterator[NetFinding]:
-    """Report a gateway that drops packets for private addresses, or a NAT gateway, which carries no replies."""
+    """Report a way to the internet, which drops private addresses, or a NAT gateway, which carries no replies."""
     cidr = _missing_route_prefix(path)
     outcome = "which cannot deliver them"
     if route.kind is TargetKind.NAT and path.direction is Direction.FORWARD:
         outcome = "and that way is blocked"
+    elif route.kind is TargetKind.INTERFACE:
+        outcome = "which passes them on to the internet"
     finding = make_finding(
         FindingCode.RT_TARGET_UNSUITABLE,
         path.direction,

@@ -12,7 +12,7 @@ Connections to other VPCs and to sites have their own modules: `peering`, `trans
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from hsmctl.host.rules.probe import PORTS
@@ -53,6 +53,7 @@ from hsmctl.net.rules.route_findings import (
     report_shadowed_route,
     routing_loop,
     source_dest_check,
+    tunnel_advice,
     unsuitable_target,
     vanished_peering,
     vgw_not_a_transit,
@@ -62,6 +63,7 @@ from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_path import enter_from_hidden_network, enter_from_site, enter_from_subnet
+from hsmctl.net.rules.tunnels import Tunnel, far_end_of_tunnel, has_lost_way_back, is_nat_instance, judge_tunnel
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
@@ -291,6 +293,7 @@ def _follow_peering(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """
     path.add_hop(HopKind.PEERING, route.target, via=True)
     peering = (path.snapshot.peerings or {}).get(route.target)
+    path.steps[-1].is_gone = route.state == "blackhole" and (peering is None or peering.has_ended)
     if path.snapshot.peerings is None:
         path.add_findings(not_read_finding("VpcPeeringConnections", f"peering {route.target}", path.direction))
     elif peering is not None:
@@ -353,28 +356,29 @@ def _may_cross_direct_connect(path: PacketPath, vpc_id: str) -> bool:
     return vpc_id in vpc_ids and (path.destination.vpc_id in vpc_ids or not missing_route_target(path, vpc_id))
 
 
-def _may_have_tunnel(path: PacketPath, vpc_id: str, route: Route) -> bool:
-    """Return whether an appliance may be the VPC's only link to a destination outside AWS.
-
-    It is not if a gateway serves that address, or a table of the VPC sends it to one, or would while its link is up.
-    """
-    gateway_kinds = (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY)
-    if path.destination.vpc_id or _has_route_to(path, vpc_id, gateway_kinds, route):
-        return False
-    answers = {links.serves for links in path.possible_gateways().values()}
-    if any(table.propagating for table in path.snapshot.tables.values() if table.vpc_id == vpc_id):
-        return answers == {Serves.NO}
-    return Serves.YES not in answers
-
-
 def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
+    """Follow a route to an appliance, and note what is blocked only if the appliance has no tunnel."""
+    tunnel = judge_tunnel(path, subnet.vpc_id, route)
+    earlier_findings = set(path.findings)
+    if tunnel is not Tunnel.POSSIBLE and is_nat_instance(path, subnet.vpc_id, route):
+        _report_unsuitable_target(path, subnet, route)
+    else:
+        _pass_appliance(path, subnet, route, may_have_tunnel=tunnel is Tunnel.POSSIBLE)
+    if tunnel is Tunnel.NEEDS_OWN_ROUTE:
+        advice = tunnel_advice(path, route)
+        for finding in set(path.findings) - earlier_findings:
+            if finding.blocks and route.target not in finding.evidence[:1]:  # the appliance's own faults stay
+                path.tunnel_advice[finding.sentence] = advice
+
+
+def _pass_appliance(path: PacketPath, subnet: Subnet, route: Route, *, may_have_tunnel: bool) -> None:
     """Follow a packet into an appliance, and on from its subnet, unless it may leave through a tunnel."""
     interface = path.snapshot.interface_named(route.target)
     appliance_subnet = path.snapshot.subnets.get(interface.subnet_id) if interface else None
     if appliance_subnet is not None and appliance_subnet.id not in path.left_subnets:
         path.cross_subnet_border((appliance_subnet,), egress=False)
     path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, interface) if interface else route.target, via=True)
-    if _may_have_tunnel(path, subnet.vpc_id, route):
+    if may_have_tunnel and not path.destination.vpc_id:
         path.unmodelled = path.steps[-1].id
     if interface is not None:
         path.add_findings(*_check_appliance(path, interface))
@@ -384,48 +388,14 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
         if route.kind is TargetKind.INTERFACE:
             path.add_findings(_unread_device_finding(path, "NetworkInterfaces", subnet, route))
         _enter_destination_subnet(path)
-    elif far_end := _far_end_of_tunnel(path, subnet.vpc_id, route):
+    elif may_have_tunnel and (far_end := far_end_of_tunnel(path)):
         path.add_hop(HopKind.APPLIANCE, _appliance_id(path.snapshot, far_end), via=True)
         _pass_unknown_device(path, route)
         _leave_appliance(path, far_end)
+    elif may_have_tunnel and has_lost_way_back(path):
+        _enter_destination_subnet(path)
     elif not path.unmodelled:
         _leave_appliance(path, interface)
-
-
-def _far_end_of_tunnel(path: PacketPath, vpc_id: str, route: Route) -> Interface | None:
-    """Return the appliance through which a destination in another VPC answers, if only a tunnel can lead there.
-
-    It cannot be told from a broken path if AWS connects the two VPCs, or a route shows that it did.
-    """
-    snapshot = path.snapshot
-    subnet = path.destination.subnet
-    if subnet is None or subnet.vpc_id == vpc_id or missing_route_target(path, vpc_id):
-        return None
-    if _has_route_to(path, vpc_id, (TargetKind.PEERING, TargetKind.TRANSIT_GATEWAY, TargetKind.VPN_GATEWAY), route):
-        return None
-    table = snapshot.table_of(subnet)
-    way_back = choose_route(table, path.flow.source.address) if table else None
-    return snapshot.interface_named(way_back.route.target) if way_back else None
-
-
-def _has_route_to(path: PacketPath, vpc_id: str, kinds: Collection[TargetKind], to_appliance: Route) -> bool:
-    """Return whether any table of the VPC sends the packet to a target of these kinds.
-
-    A wider route than `to_appliance`, such as a default route, counts only in the appliance's own subnets. Elsewhere it
-    says nothing about this destination.
-    """
-    snapshot = path.snapshot
-    appliance = snapshot.interface_named(to_appliance.target)
-    arms = snapshot.interfaces_beside(appliance) if appliance else []
-    own_subnets = filter(None, (snapshot.subnets.get(arm.subnet_id) for arm in arms))
-    own_tables = [snapshot.table_of(subnet) for subnet in own_subnets]
-    for table in snapshot.tables.values():
-        choice = choose_route(table, path.destination.address) if table.vpc_id == vpc_id else None
-        if choice is None or choice.route.kind not in kinds:
-            continue
-        if table in own_tables or any(cidr.covers(choice.cidr) for cidr in to_appliance.cidrs):
-            return True
-    return False
 
 
 def _appliance_id(snapshot: Snapshot, interface: Interface) -> str:

@@ -22,7 +22,7 @@ from hsmctl.cluster.rules.host_tests import is_about_addresses
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.host.rules.serving import configure_command
-from hsmctl.net.rules.finding import Invisible, NetFinding, NetVerdict
+from hsmctl.net.rules.finding import WHEN_GATEWAYS_COUNT, Invisible, NetFinding, NetVerdict
 from hsmctl.net.rules.links import LINK_FAULTS, LinkState, links_verdict
 from hsmctl.net.rules.past_probe import PastProbe, inherited_failures, outlasting_failures, past_probes
 from hsmctl.state.rules.observation import RECENT, Topic
@@ -92,12 +92,15 @@ def judge_reach(cluster_id: str, reach: ClientReach) -> Iterator[Problem]:
 
 def _path_note(client: str, doubt: NetFinding, invisible: Invisible) -> Problem:
     """Return the note about a path on which nothing visible is wrong."""
+    says = _NOTES[invisible].format(client=client, firewall=doubt.fix_at)
+    if doubt.skips_gateways:
+        says += f". {WHEN_GATEWAYS_COUNT}"
     return Problem(
         topic=StatusTopic.REACH,
         severity=StatusSeverity.OK,
         cause=Cause.NOT_VISIBLE,
         brief=invisible,
-        says=_NOTES[invisible].format(client=client, firewall=doubt.fix_at),
+        says=says,
         about=client,
         client=client,
         path=PathFault(code=doubt.code),

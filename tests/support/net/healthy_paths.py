@@ -87,6 +87,19 @@ HEALTHY_PATHS = {
     "tunnel-between-vpcs": HealthyPath(
         inspected.tunnel_between_vpcs, f"{_FAR} rtb-h>c {_APPLIANCE} sg-in< sn-out eni-out sg-out>"
     ),
+    "private-nat-as-client": HealthyPath(inspected.private_nat_as_client, f"{_HSM} sn-nat rtb-nat>hsm rtb-h>nat pcx-1"),
+    "balancer-as-client": HealthyPath(inspected.balancer_as_client, f"{_HSM} sn-c rtb-c>hsm rtb-h>c pcx-1"),
+    "peering-beside-nat-instances": HealthyPath(inspected.peering_beside_nat_instances, _PEERED),
+    "vpn-beside-nat-instance": HealthyPath(inspected.vpn_beside_nat_instance, f"{_SITE} vgw-1 vpn-1"),
+    "sd-wan": HealthyPath(
+        inspected.sd_wan,
+        f"{_SITE} sn-ht1 sn-ct1 att-h att-c tgw-rtb-1>hsm tgw-rtb-1>site rtb-sn-ct1>site"
+        f" {_APPLIANCE} sg-in> rtb-in>hsm",
+    ),
+    "firewall-before-vpn": HealthyPath(
+        inspected.firewall_before_vpn,
+        f"{_SITE} sn-ht1 att-h att-x tgw-rtb-1>hsm vpn-1 {_APPLIANCE} sg-in< sg-in> rtb-in>site",
+    ),
 }
 _DAMAGE = {
     "pcx": ("VpcPeeringConnections", {"deleted": {"Status": {"Code": "deleted"}}}),
@@ -99,6 +112,11 @@ _DAMAGE = {
     "vpce": ("VpcEndpoints", {"rejected": {"State": "rejected"}}),
     "eni": ("NetworkInterfaces", {"checking": {"SourceDestCheck": True}, "detached": {"Status": "available"}}),
 }
+_WITH_ROUTES: dict[str, dict[str, Break]] = {
+    "pcx": {"destroyed": inspected.destroy_peering},
+    "vpn": {"tunnels down": inspected.lose_tunnels},
+}
+"""The breaks that take their routes with them."""
 
 
 def _breaks_of(part: str) -> dict[str, Break]:
@@ -111,7 +129,9 @@ def _breaks_of(part: str) -> dict[str, Break]:
     if kind in ("rtb", "tgw"):
         return {"deleted": partial(_lose_route, part, False), "blackhole": partial(_lose_route, part, True)}
     section, damages = _DAMAGE[kind]
-    return {how: partial(_update, section, part, fields) for how, fields in damages.items()}
+    return {how: partial(_update, section, part, fields) for how, fields in damages.items()} | _WITH_ROUTES.get(
+        kind, {}
+    )
 
 
 def _update(section: str, identifier: str, fields: Document, document: Document) -> None:

@@ -187,3 +187,78 @@ def tunnel_between_vpcs() -> Document:
     row(document, "RouteTables", "rtb-h")["Routes"][-1] = route("10.1.0.0/16", "eni-out")
     admit_only(document, "10.1.0.0/16")
     return document
+
+
+def private_nat_as_client() -> Document:
+    """`behind_nat`; the client is the range of the gateway's subnet, which has no host."""
+    document = behind_nat() | {"client": {"kind": "cidr", "addr": "10.1.9.0/24", "family": 4}}
+    gateway = interface("eni-nat", "sn-nat", "10.1.9.9", check=False) | {"InterfaceType": "nat_gateway"}
+    document["snapshot"]["NetworkInterfaces"].append(gateway)
+    return document
+
+
+def balancer_as_client() -> Document:
+    """`peering`; the client is the address of a Network Load Balancer without security groups."""
+    document = scenario("peering") | {"client": {"kind": "ip", "addr": "10.1.11.5", "family": 4}}
+    row(document, "NetworkInterfaces", "eni-c").update(InterfaceType="network_load_balancer", Groups=[])
+    admit_only(document, "10.1.11.0/24")
+    return document
+
+
+def add_nat_instance(document: Document, vpc_id: str, cidr: str, table_id: str) -> Document:
+    """Make a NAT instance in a new public subnet the default route of a table."""
+    name = f"nat-{vpc_id[-1]}"
+    add_arm(document, name, vpc_id, cidr, route(ANYWHERE, "igw-1"))
+    row(document, "NetworkInterfaces", f"eni-{name}")["Attachment"] = {"InstanceId": f"i-{name}"}
+    row(document, "RouteTables", table_id)["Routes"].append(route(ANYWHERE, f"eni-{name}"))
+    return document
+
+
+def peering_beside_nat_instances() -> Document:
+    document = add_nat_instance(scenario("peering"), "vpc-c", "10.1.30.0/28", "rtb-c")
+    return add_nat_instance(document, "vpc-h", "10.0.30.0/28", "rtb-h")
+
+
+def vpn_beside_nat_instance() -> Document:
+    return add_nat_instance(scenario("vpn"), "vpc-h", "10.0.30.0/28", "rtb-h")
+
+
+def sd_wan() -> Document:
+    """`transit`; the gateway sends the site to eni-in in vpc-c, whose subnet routes everything back to the gateway."""
+    document = scenario("transit") | {"client": scenario("vpn")["client"]}
+    add_arm(document, "in", "vpc-c", "10.1.20.0/28", route(ANYWHERE, "tgw-1"))
+    own_table(document, "sn-ct1", "vpc-c", route(SITE, "eni-in"))
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(SITE, "tgw-1"))
+    to_appliance = transit_route(SITE, row(document, "TransitGatewayAttachments", "att-c")) | {"Type": "static"}
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-1"].append(to_appliance)
+    admit_only(document, SITE)
+    return document
+
+
+def firewall_before_vpn() -> Document:
+    """`appliance_before_site`, but the firewall's subnet has only a default route to the gateway."""
+    document = appliance_before_site()
+    row(document, "RouteTables", "rtb-in")["Routes"][-1] = route(ANYWHERE, "tgw-1")
+    return document
+
+
+def lose_tunnels(document: Document) -> None:
+    """Take both tunnels of vpn-1 down, and with them the routes that BGP has brought."""
+    snapshot = document["snapshot"]
+    for tunnel in row(document, "VpnConnections", "vpn-1")["VgwTelemetry"]:
+        tunnel.update(Status="DOWN", StatusMessage="IPSEC IS DOWN", AcceptedRouteCount=0)
+    for routes in (*snapshot["TgwRoutes"].values(), *(other["Routes"] for other in snapshot["RouteTables"])):
+        routes[:] = [kept for kept in routes if not _is_learned_from_site(kept)]
+
+
+def _is_learned_from_site(known: Document) -> bool:
+    is_learned = known.get("Type") == "propagated" or known.get("Origin") == "EnableVgwRoutePropagation"
+    return is_learned and known.get("DestinationCidrBlock") == SITE
+
+
+def destroy_peering(document: Document) -> None:
+    """Remove pcx-1 together with its routes, as Terraform does."""
+    snapshot = document["snapshot"]
+    snapshot["VpcPeeringConnections"] = []
+    for other in snapshot["RouteTables"]:
+        other["Routes"] = [kept for kept in other["Routes"] if kept.get("VpcPeeringConnectionId") != "pcx-1"]
