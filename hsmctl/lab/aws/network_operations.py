@@ -5,9 +5,9 @@ function from request to response, because it fills a gap in moto.
 
 The handlers answer from the network document. moto has copies of some of its objects.
 
-In the lab's region, EC2's answers merge both: they add the objects that users created in moto, except those that belong
-to a VPC of the document. They also show users' changes to a cluster's security group, and to whether its subnets assign
-public addresses.
+In the lab's region, EC2's answers merge both: they add the objects that users created in moto, but in a VPC of the
+document only security groups. They also show users' changes to a cluster's security group, and to whether its subnets
+assign public addresses.
 """
 
 from __future__ import annotations
@@ -150,14 +150,20 @@ def ids_in(document: Document) -> set[str]:
 
 
 def _merge_answers(document_answer: AwsResponse, moto_answer: AwsResponse, document_ids: set[str]) -> AwsResponse:
-    """Return the document's answer plus those rows of moto's answer that mention no id of the document."""
+    """Return the document's answer plus those rows of moto's answer that mention no id of the document.
+
+    A security group that a user has created in one of the document's VPCs is added too.
+    """
     if moto_answer.status != 200:
         return document_answer
     document_xml = ElementTree.fromstring(document_answer.body)  # noqa: S314 - the lab wrote it
     moto_xml = ElementTree.fromstring(moto_answer.body)  # noqa: S314 - the lab wrote it
     rows = _rows_element(document_xml)
     for row in _rows_element(moto_xml):
-        if document_ids.isdisjoint(text for element in row.iter() if _is_id(element.tag) and (text := element.text)):
+        ids = [text for element in row.iter() if _is_id(element.tag) and (text := element.text)]
+        if row.findtext("{*}groupName", "default") != "default":
+            ids = [row.findtext("{*}groupId", "")]
+        if document_ids.isdisjoint(ids):
             rows.append(row)
     return _with_xml_body(document_answer, document_xml)
 

@@ -188,6 +188,23 @@ def test_objects_created_in_moto_are_shown_too(wire: Wire) -> None:
     assert ids(wire.client("ec2").describe_vpcs()["Vpcs"], "VpcId") == {place.vpc_id}
 
 
+def test_a_group_that_was_created_in_the_labs_vpc_is_listed(wire: Wire) -> None:
+    place = plan(Topology.SAME_VPC)
+    wire.document = healthy_network(place)
+    own_ids = ids(wire.document["SecurityGroups"], "GroupId")
+    names = {"sg-workers": "workers", "sg-of-moto": "default", min(own_ids): "copy"}
+    rows = "".join(
+        f"<item><groupId>{group_id}</groupId><groupName>{name}</groupName><vpcId>{place.vpc_id}</vpcId></item>"
+        for group_id, name in names.items()
+    )
+    wire.answer_beside = f"<Response><securityGroupInfo>{rows}</securityGroupInfo></Response>"
+    try:
+        groups = wire.client("ec2").describe_security_groups()["SecurityGroups"]
+    finally:
+        wire.answer_beside = ""
+    assert sorted(group["GroupId"] for group in groups) == sorted({*own_ids, "sg-workers"})
+
+
 def test_direct_connect_is_only_in_its_region(wire: Wire) -> None:
     wire.document = healthy_network(plan(Topology.DX))
     here = wire.client("directconnect").describe_virtual_interfaces()["virtualInterfaces"]
