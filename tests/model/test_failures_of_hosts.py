@@ -1,5 +1,6 @@
 """A host's failure belongs to the host: it outlasts other hosts' repairs and its HSM, and ends with the host's cure."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -8,9 +9,11 @@ from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import HOUR, MINUTE
 from support.model.true_cluster import UNLISTED_OWNER
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import DeviceError, ExitCode
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.client_check import Component
+from hsmctl.host.rules.probe import LOCAL
+from hsmctl.sync.listing.key_listing import KeyListings
 
 pytestmark = pytest.mark.extended
 
@@ -61,6 +64,85 @@ def first_repaired(outage):
     faults(outage, FIRST_HOST).clear()
     assert run(outage, SCHEDULED).code == ExitCode.OK
     return outage
+
+
+def critical(machine, options=""):
+    lines = shown_in(machine.run(f"status orders {options} -o json"))
+    return [line.says for line in lines if line.severity == "critical"]
+
+
+@pytest.mark.parametrize("fault", ["no route", "wrong CA"])
+@pytest.mark.parametrize("options", ["", "--host"])
+def test_a_total_outage_is_one_critical_problem_that_names_the_hosts(desk, fault, options):
+    faults(desk, FIRST_HOST).add(fault)
+    faults(desk).add(fault)
+    if not options:
+        assert run(desk, "sync check orders").code == ExitCode.UNKNOWN
+    (says,) = critical(desk, options)
+    assert f"{FIRST_HOST}, {SECOND_HOST} did not connect" in says
+    assert "set-up may be the cause" in says
+
+
+def test_a_total_outage_is_critical_in_the_metrics_of_a_colleague(outage, tmp_path):
+    run(Member(outage.team, "monitor"), f"metrics write {tmp_path / 'hsmctl.prom'}")
+    assert re.search(
+        r'^hsmctl_finding_level\{.*topic="reach".*\} 2', (tmp_path / "hsmctl.prom").read_text(), re.MULTILINE
+    )
+
+
+def test_the_outage_of_the_only_host_that_was_tried_is_critical(desk):
+    faults(desk, FIRST_HOST).add("no route")
+    run(desk, f"sync check orders --client {FIRST_HOST}")
+    (says,) = critical(desk)
+    assert says.startswith(f"client host {FIRST_HOST} did not connect")
+
+
+def test_hosts_that_do_not_answer_show_no_outage(desk):
+    faults(desk, FIRST_HOST).add("silent")
+    faults(desk).add("silent")
+    run(desk, SCHEDULED)
+    assert critical(desk) == []
+
+
+def test_a_host_that_fails_after_it_has_connected_shows_no_outage(desk, monkeypatch):
+    def fail(*_, **__):
+        raise DeviceError("cloudhsm-cli", "internal error")
+
+    monkeypatch.setattr(KeyListings, "list_on_console", fail)
+    run(desk, SCHEDULED)
+    assert critical(desk) == []
+
+
+def test_the_outage_of_another_machines_local_is_not_critical(desk):
+    laptop = Member(desk.team, "laptop", is_client=True)
+    run(laptop, f"sync check orders --client {LOCAL}")
+    laptop.hosts[LOCAL].faults.add("no route")
+    run(laptop, f"sync check orders --client {LOCAL}")
+    assert critical(laptop)
+    faults(desk, FIRST_HOST).add("silent")
+    faults(desk).add("silent")
+    run(desk, SCHEDULED)
+    assert critical(desk) == []
+
+
+@pytest.mark.parametrize("check", [SCHEDULED, CLIENT_CHECK, "status orders --host"])
+def test_a_total_outage_ends_with_the_next_connection(outage, check):
+    faults(outage, FIRST_HOST).clear()
+    faults(outage).clear()
+    run(outage, check)
+    assert critical(outage) == []
+
+
+def test_a_total_outage_that_nothing_confirms_becomes_unknown(outage):
+    outage.clock.sleep(25 * HOUR)
+    assert not any("did not connect" in says for says in critical(outage))
+
+
+def test_a_host_that_cannot_be_tried_again_does_not_prolong_a_total_outage(outage):
+    faults(outage, FIRST_HOST).clear()
+    faults(outage).symmetric_difference_update({"no route", "silent"})
+    run(outage, SCHEDULED)
+    assert critical(outage) == []
 
 
 def test_the_second_host_is_remembered_after_the_first_is_repaired(first_repaired):

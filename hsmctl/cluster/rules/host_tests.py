@@ -25,6 +25,7 @@ WHOLE_HOST = "host"
 """The component of a test that is about no single one."""
 FAILED_CHECK = "failed check"
 """The cause of a problem that only a sync check has found, which reports its own failure too."""
+_HAD_CONNECTED = "had_connected"
 
 
 class FurtherAspect(StrEnum):
@@ -138,6 +139,19 @@ def attempt_of(finding: StoredFinding) -> tuple[frozenset[str], int]:
             return frozenset(map(str, hsm_ids)), missed
     probed_ids = finding.hsms if finding.subject.topic is Topic.PROBE else ()
     return frozenset(probed_ids), len(probed_ids)
+
+
+def after_connection(finding: StoredFinding) -> StoredFinding:
+    """Mark a failure of cloudhsm-cli that came after it had connected to an HSM."""
+    details = finding.details if isinstance(finding.details, dict) else {}
+    return replace(finding, details={**details, _HAD_CONNECTED: True})
+
+
+def has_reached_no_hsm(finding: StoredFinding) -> bool:
+    """Return whether a finding says that a host has answered, but cloudhsm-cli has not connected or has a wrong CA."""
+    tests = (connection_test(finding.name), HostTest(finding.name, CLI, ClientAspect.CA))
+    had_connected = isinstance(finding.details, dict) and _HAD_CONNECTED in finding.details
+    return finding.problem_id in {test.problem_id for test in tests} and not had_connected
 
 
 def keeps_from_connecting(finding: StoredFinding) -> bool:

@@ -56,6 +56,7 @@ from hsmctl.status.rules.fact_findings import (
 )
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.host_findings import follows_from_hosts, judge_client_checks
+from hsmctl.status.rules.outage import find_outage, outage_problem
 from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic, rank_problems, unread_problem
 from hsmctl.status.rules.problem_steps import add_steps
 from hsmctl.status.rules.sources import BlindSpot, blind_spots
@@ -185,6 +186,10 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
         problem.client for problem in client_problems if problem.severity is not StatusSeverity.OK
     }
     explained_ids = {test(host).problem_id for host in blocked_hosts for test in (connection_test, every_hsm_test)}
+    critical_hosts = {problem.client for problem in client_problems if problem.severity is StatusSeverity.CRITICAL}
+    if outage := find_outage(facts, blocked_hosts | critical_hosts):
+        client_problems.insert(0, outage_problem(outage, facts))
+        explained_ids |= outage.problem_ids
     stored_problems = [problem for problem in stored_problems if problem.discriminator not in explained_ids]
 
     parking = facts.parking

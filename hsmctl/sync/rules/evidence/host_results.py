@@ -12,6 +12,7 @@ from hsmctl.cluster.rules.host_tests import (
     FurtherAspect,
     HostResults,
     HostTest,
+    after_connection,
     cli_address_results,
     connection_test,
     every_hsm_test,
@@ -112,7 +113,8 @@ def failed_hosts(
             sentences.setdefault(test, f"client {host}: {failures[0].says}")
     open_findings = [problem.finding for problem in earlier]
     for test, says in sentences.items():
-        yield _failure(test, says, evidence, open_findings)
+        failure = _failure(test, says, evidence, open_findings)
+        yield after_connection(failure) if evidence.connected and test == connection_test(host) else failure
 
 
 def _failure(
