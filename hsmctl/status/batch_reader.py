@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, existing_clusters
+from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.fanout import run_within
 from hsmctl.connection import Connection
 from hsmctl.status.rules.status import ClusterStatus
@@ -48,32 +48,46 @@ class BatchReader:
         """Empty until AWS has named it."""
 
     def cluster_ids(self) -> list[str]:
-        """Return the ids of the context's clusters in this region."""
-        clusters = self._read_with_timeout(lambda: self._describe_clusters(self._connection.context.clusters))
+        """Return the ids of the context's clusters in this region, also of the deleted ones that its settings name."""
+        clusters = self._read_with_timeout(self._watched_clusters)
         return sorted(cluster.cluster_id for cluster in clusters)
 
     def read(self, ids: Sequence[str]) -> dict[str, ClusterStatus]:
-        """Return the status, by id, of those of the clusters that exist and belong to the context."""
+        """Return the status, by id, of those of the clusters that `cluster_ids` would list."""
         now = self._clock.monotonic()
         self._backups = {name: cached for name, cached in self._backups.copy().items() if cached.until > now}
-        clusters = self._read_with_timeout(lambda: self._describe_clusters(ids))
+        known_clusters = self._read_with_timeout(lambda: self._describe_clusters(ids))
+        clusters = [cluster for cluster in known_clusters if cluster.cluster_id in ids]
         deadline = self._clock.monotonic() + self._options.seconds
         clusters_by_id = {cluster.cluster_id: cluster for cluster in clusters}
         statuses = self._connection.use(StatusChecks).judge(
-            clusters, self._options, deadline, lambda cluster_id: self._backups_of(clusters_by_id[cluster_id])
+            clusters,
+            self._options,
+            deadline,
+            lambda cluster_id: self._backups_of(clusters_by_id[cluster_id]),
+            known_clusters,
         )
         return {status.cluster.cluster_id: _without_time_series(status) for status in statuses}
 
     def _describe_clusters(self, ids: Sequence[str]) -> list[Cluster]:
-        account = self._connection.account
+        """Describe these clusters. If one is deleted, only all of the context show whether it is still watched."""
+        self._check_account()
+        context_ids = self._connection.context.clusters
+        listed = self._connection.account.describe_clusters(ids)
+        if {*ids} - {cluster.cluster_id for cluster in listed if not cluster.state.is_deleted}:
+            return self._watched_clusters()
+        return [cluster for cluster in listed if not context_ids or cluster.cluster_id in context_ids]
+
+    def _watched_clusters(self) -> list[Cluster]:
+        self._check_account()
+        listed = self._connection.account.describe_clusters(self._connection.context.clusters)
+        return self._connection.use(StatusChecks).watched(list(listed), self._options)
+
+    def _check_account(self) -> None:
         now = self._clock.monotonic()
         if now >= self._account_until:
-            self.account = account.caller().account
+            self.account = self._connection.account.caller().account
             self._account_until = now + SLOW_SECONDS
-        clusters = existing_clusters(account.describe_clusters(ids))
-        if context_ids := self._connection.context.clusters:
-            return [cluster for cluster in clusters if cluster.cluster_id in context_ids]
-        return clusters
 
     def _backups_of(self, cluster: Cluster) -> Sequence[Backup]:
         """Return a cluster's backups, from the cache unless the cluster's description has changed.

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from hsmctl.aws.cluster import Cluster, ClusterState
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.time_limit import deadline_for_extras
@@ -53,24 +53,39 @@ class DeletedClusters(Service):
         return True
 
     def _of_backups(self, listed: Sequence[Cluster]) -> Iterator[Cluster]:
-        """Yield the cluster of each backup that was taken in this region, newest first, unless it exists."""
+        """Yield the cluster of each backup that was taken in this region, newest first, unless it exists.
+
+        While the backups cannot be read, the remembered clusters stand in, so that no alarm ends for that reason.
+        """
         existing_ids = {cluster.cluster_id for cluster in listed if not cluster.state.is_deleted}
-        read = partial(self.account.read_once, "backups of the region", self.plane.backups)
         with suppress(HsmctlError):  # the name then matches nothing, and the other clusters are still checked
-            backups = run_within(read, "CloudHSM", clock=self.clock, deadline=deadline_for_extras(self.clock))
             remembered = self.connection.rosters.outlines(self.plane.region)
-            for backup in sorted(backups, key=lambda backup: str(backup.created), reverse=True):
-                if backup.source_region or backup.cluster_id in existing_ids:
+            backups = self._read_backups()
+            names = [(cluster_id, "") for cluster_id in remembered]
+            if backups is not None:
+                names = [(backup.cluster_id, backup.tags.get("Name", "")) for backup in backups]
+            for cluster_id, name in names:
+                if cluster_id in existing_ids:
                     continue
-                outline = remembered.get(backup.cluster_id) or ClusterOutline(name=backup.tags.get("Name", ""))
+                outline = remembered.get(cluster_id) or ClusterOutline(name=name)
                 yield Cluster(
-                    cluster_id=backup.cluster_id,
+                    cluster_id=cluster_id,
                     state=ClusterState.DELETED,
                     region=self.plane.region,
                     tags={"Name": outline.name},
                     subnets=outline.subnets,
                     backup_retention_days=outline.retention_days,
                 )
+
+    def _read_backups(self) -> list[Backup] | None:
+        """Return the backups that were taken in this region, newest first; None if they cannot be read."""
+        read = partial(self.account.read_once, "backups of the region", self.plane.backups)
+        try:
+            backups = run_within(read, "CloudHSM", clock=self.clock, deadline=deadline_for_extras(self.clock))
+        except HsmctlError:
+            return None
+        taken_here = (backup for backup in backups if not backup.source_region)
+        return sorted(taken_here, key=lambda backup: str(backup.created), reverse=True)
 
 
 def _with_name(name: str, clusters: Iterable[Cluster]) -> list[Cluster]:

@@ -183,12 +183,14 @@ class StatusChecks(Service):
         options: StatusOptions,
         deadline: float,
         backups: Callable[[str], Sequence[Backup]],
+        neighbors: Sequence[Cluster] = (),
     ) -> tuple[ClusterStatus, ...]:
         """Read the facts about these clusters, and return their status, worst first.
 
         Args:
             deadline: The monotonic time after which a fact that has not arrived is unknown.
             backups: Lists the backups of a cluster id; a caller can supply a cached listing.
+            neighbors: Further clusters of the region, of which one may have taken over a deleted cluster's name.
         """
         now = self.clock.now()
         metrics = RecentMetrics(self.connection, clusters, (_SESSIONS,) if options.plots_sessions else ())
@@ -215,13 +217,14 @@ class StatusChecks(Service):
         statuses = []
         for cluster in clusters:
             size = intended_size(self.connection.context_of(cluster))
+            watch = self._watch(cluster, (*clusters, *neighbors), options)
             facts = Facts(
                 cluster=cluster,
                 at=now,
                 size=size,
                 own_roster=self.connection.rosters.of(cluster),
                 section=own_section(self.context, cluster, lambda: clusters),
-                deleted_watch=None if _is_retiring(cluster, journal) else self._watch(cluster, clusters, options),
+                deleted_watch=None if _is_retiring(cluster, journal) else watch,
                 context_name=self.context.name,
                 clients=frozenset(entry.name for entry in self.connection.context_of(cluster).clients),
                 context_clients=frozenset(entry.name for entry in self.context.clients),
@@ -320,20 +323,20 @@ class StatusChecks(Service):
         """Return the clusters that the options name; without any, those of the context."""
         names = options.ids
         if not all(map(is_id, names)):
-            clusters = self._watched(self._read_clusters(()), options)  # AWS cannot be asked for a name
+            clusters = self.watched(self._read_clusters(()), options)  # AWS cannot be asked for a name
             living = [cluster for cluster in clusters if not cluster.state.is_deleted]
             taken_names = {cluster.name for cluster in living}
             named_ids = {find_cluster(name, living if name in taken_names else clusters).cluster_id for name in names}
             named_ids |= {cluster.cluster_id for cluster in clusters if self._watch(cluster, clusters, options)}
             return [cluster for cluster in clusters if cluster.cluster_id in named_ids]
         cluster_ids = tuple(names or self.context.clusters)
-        clusters = self._watched(self._read_clusters(cluster_ids), options)
+        clusters = self.watched(self._read_clusters(cluster_ids), options)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids and (names or not options.skips_missing):
             raise _not_found(missing_ids, [self.plane.region])
         return clusters
 
-    def _watched(self, listed: list[Cluster], options: StatusOptions) -> list[Cluster]:
+    def watched(self, listed: list[Cluster], options: StatusOptions) -> list[Cluster]:
         """Return the existing clusters, and the deleted ones that are to be reported."""
         if not options.reports_deleted:
             return listed if options.ids else existing_clusters(listed)

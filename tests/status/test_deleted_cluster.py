@@ -1,4 +1,4 @@
-"""`status` reports a deleted cluster for as long as somebody names it, with the backup that brings it back."""
+"""`status` and the metrics report a deleted cluster while somebody names it, with the backup that brings it back."""
 
 import re
 from dataclasses import replace
@@ -6,10 +6,13 @@ from datetime import timedelta
 
 import pytest
 from support.manual_in_memory import Reader
-from support.world import CLUSTER, NOW, World
+from support.world import CLUSTER, NOW, World, aws_context
 
 from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, ClusterState
 from hsmctl.base.errors import Denied, Unreachable
+from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.status.batch_reader import BatchReader
+from hsmctl.status.status import StatusOptions
 
 OTHER = "cluster-bbbbbbbbbbb"
 NEWEST = Backup(backup_id="backup-nnnnnnnnnnn", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
@@ -255,3 +258,84 @@ def test_a_successor_does_not_hide_a_cluster_that_is_named_by_id(reader):
     change(reader, OTHER)
     being_deleted(reader)
     assert "none of its keys can be used" in status(reader)
+
+
+def metrics(reader):
+    reader.type(f"hsmctl metrics write {reader.folder}/hsmctl.prom")
+    return (reader.folder / "hsmctl.prom").read_text()
+
+
+def problems_in(text):
+    return re.findall(r"^hsmctl_problem_info\{.*", text, re.MULTILINE)
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("setting", [*SETTINGS, f"clusters {CLUSTER}"])
+def test_the_metrics_have_one_problem_whose_next_step_is_the_restore(reader, end, setting):
+    reader.type(f"hsmctl config set {setting}")
+    end(reader)
+    (problem,) = problems_in(metrics(reader))
+    assert 'level="critical"' in problem
+    assert re.search(f'next="[^"]*--from-backup {NEWEST.backup_id}', problem)
+    assert CLUSTER in reader.type("hsmctl metrics targets")
+
+
+def test_the_metrics_forget_it_with_the_settings(reader):
+    deleted(reader)
+    assert CLUSTER not in metrics(reader)
+    assert CLUSTER not in reader.type("hsmctl metrics targets")
+
+
+def test_a_failed_search_for_backups_ends_no_alarm(reader):
+    def throttle(*_):
+        raise Unreachable("cloudhsm:DescribeBackups", "throttled")
+
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    no_longer_listed(reader)
+    reader.world.plane.backups = throttle
+    assert "the cluster is deleted" in metrics(reader)
+
+
+@pytest.mark.parametrize("setting", [*SETTINGS, f"clusters {CLUSTER}"])
+def test_a_job_that_requires_keys_fails_for_it(reader, setting):
+    reader.type(f"hsmctl config set {setting}")
+    deleted(reader)
+    said = reader.type(f"hsmctl metrics write {reader.folder}/hsmctl.prom --sync-every 5m --require-keys", 3)
+    assert "it is deleted, but the settings still name it" in said
+
+
+def probe(reader, cluster_id, *sections):
+    context = replace(aws_context(), cluster=dict.fromkeys(sections, ClusterEntry()))
+    return BatchReader(reader.world.hsmctl(context), StatusOptions(reports_deleted=True)).read([cluster_id])
+
+
+@pytest.mark.parametrize("end", [being_deleted, deleted])
+@pytest.mark.parametrize("section", ["orders", CLUSTER])
+def test_a_probe_reports_it(reader, end, section):
+    end(reader)
+    (problem,) = probe(reader, CLUSTER, section)[CLUSTER].problems
+    assert "none of its keys can be used" in problem.says
+
+
+def test_the_id_of_a_probe_names_nothing(reader):
+    deleted(reader)
+    assert probe(reader, CLUSTER) == {}
+
+
+@pytest.mark.parametrize("end", [being_deleted, deleted])
+def test_a_probe_knows_of_a_successor_that_it_was_not_asked_for(reader, end):
+    change(reader, OTHER)
+    end(reader)
+    assert not any(found.facts.deleted_watch for found in probe(reader, CLUSTER, "orders").values())
+
+
+def test_a_probe_of_another_cluster_does_not_report_it(reader):
+    change(reader, OTHER, tags={})
+    deleted(reader)
+    assert list(probe(reader, OTHER, "orders")) == [OTHER]
+
+
+@pytest.mark.parametrize("end", [being_deleted, deleted])
+def test_a_cluster_that_no_setting_names_is_deleted_without_an_alarm(reader, end):
+    end(reader)
+    assert problems_in(metrics(reader)) == []

@@ -172,7 +172,7 @@ def serve_metrics(
         check_publishing_interval(every, probe_only=probe_only)
     log = _log_function(session, log_format)
     logs = ProblemLogs(log)
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host)
+    options = StatusOptions(reports_deleted=True, oldest_backup=timedelta(seconds=max_age), host=host)
 
     def build(session: Session) -> _Exporter:
         places = selected_places(session, regions, contexts)
@@ -277,7 +277,7 @@ def write_metrics(
     places = selected_places(session, regions, contexts) if sync_every else ()
     sync_checks = [session.open_connection(place).use(PeriodicSyncChecks) for place in places]
     not_checked = _check_before_writing(session, sync_checks, sync_every, require_keys=require_keys)
-    options = StatusOptions(oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
+    options = StatusOptions(reports_deleted=True, oldest_backup=timedelta(seconds=max_age), host=host, seconds=seconds)
     with apply_limit(collection_limit):
         collector = _build_collector(session, regions, contexts, options)
         collection = collector.collect()

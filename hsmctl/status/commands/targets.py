@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import re
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -16,7 +17,7 @@ import click
 
 from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.base.json_encoding import json_text
-from hsmctl.base.settings import Settings
+from hsmctl.base.settings import Context, Settings
 from hsmctl.base.time_limit import current_limit, seconds_left
 from hsmctl.cli.parameters import ALL, Completed, Rare, split_names, timeout_option
 from hsmctl.cli.session import Session
@@ -71,7 +72,7 @@ def print_targets(
     was listed.
     """
     places = selected_places(session, regions, contexts)
-    options = StatusOptions()
+    options = StatusOptions(reports_deleted=True)
     logs = ProblemLogs(logging.getLogger("hsmctl.metrics").log)
     probes = build_probes(session, places, options, exporters, logs, every=current_limit().seconds, rate=RATE)
     with closing(probes):
@@ -134,11 +135,19 @@ def build_probes(
             "context": context_label(context.name),
             "region": context.region or "",
         }
-        reader = partial(_paced_reader, session, place, options, pacing)
+        own_options = replace(options, skips_missing=True, is_other_region=_is_other_region(session, context))
+        reader = partial(_paced_reader, session, place, own_options, pacing)
         known = KnownClusters(place) if keeps_targets else None
         regions.append(RegionCollector(labels, reader, clock, every, batch, log=logs.of(labels), known=known))
     home = exporter_home(session.environ, (place.context for place in places))
     return Probes(clock=clock, regions=regions, pacing=pacing, exporters=addresses, home=home)
+
+
+def _is_other_region(session: Session, context: Context) -> bool:
+    """Return whether `--regions` has given a context another region than its own."""
+    is_chosen = context.name == session.connection.context.name
+    connection = session.connection if is_chosen else session.connection_to(context.name)
+    return context.region != connection.account.region
 
 
 def exporter_addresses(text: str | None) -> tuple[str, ...]:

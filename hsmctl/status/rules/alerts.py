@@ -91,8 +91,8 @@ FINDING_ALERTS = (
     ),
     FindingAlert(
         name="CloudHsmClusterState",
-        summary="A cluster is degraded or not activated",
-        comment="The state that AWS reports for a cluster, or a CSR that has changed.",
+        summary="A cluster is degraded, deleted or not activated",
+        comment="The state that AWS reports for a cluster, a changed CSR, or a deleted cluster that the settings name.",
         topics=(_T.STATE,),
         after="5m",
     ),

@@ -91,6 +91,8 @@ def key_check_failure(
     """
     if status.cluster.is_temporary or status.facts is None:
         return None
+    if status.facts.deleted_watch:
+        return ExitCode.UNKNOWN, "it is deleted, but the settings still name it"
     for problem in difference_problems(status):
         return ExitCode.NO, problem.says
     if result and result.exit_code is ExitCode.NO:
