@@ -81,6 +81,7 @@ def test_a_total_outage_is_one_critical_problem_that_names_the_hosts(desk, fault
     (says,) = critical(desk, options)
     assert f"{FIRST_HOST}, {SECOND_HOST} did not connect" in says
     assert "set-up may be the cause" in says
+    assert len([line for line in shown_in(desk.run(f"status orders {options} -o json")) if line.is_alarm]) == 1
 
 
 def test_a_total_outage_is_critical_in_the_metrics_of_a_colleague(outage, tmp_path):
@@ -90,11 +91,21 @@ def test_a_total_outage_is_critical_in_the_metrics_of_a_colleague(outage, tmp_pa
     )
 
 
+def test_a_job_that_requires_keys_fails_between_two_checks_of_a_total_outage(desk, tmp_path):
+    assert run(desk, SCHEDULED).code == ExitCode.OK
+    faults(desk, FIRST_HOST).add("no route")
+    faults(desk).add("no route")
+    run(desk, SCHEDULED)
+    ran = run(desk, f"metrics write {tmp_path / 'hsmctl.prom'} --sync-every 1h --require-keys")
+    assert ran.code == ExitCode.PARTIAL
+    assert "did not connect" in ran.err
+
+
 def test_the_outage_of_the_only_host_that_was_tried_is_critical(desk):
     faults(desk, FIRST_HOST).add("no route")
     run(desk, f"sync check orders --client {FIRST_HOST}")
     (says,) = critical(desk)
-    assert says.startswith(f"client host {FIRST_HOST} did not connect")
+    assert f"client host {FIRST_HOST} did not connect" in says
 
 
 def test_hosts_that_do_not_answer_show_no_outage(desk):

@@ -16,6 +16,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.status.rules.facts import Facts
+from hsmctl.status.rules.outage import ALL_HOSTS
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.checking.required_keys import (
@@ -113,6 +114,9 @@ def _why_unchecked(status: ClusterStatus, facts: Facts) -> str:
     """Return the first problem that keeps keys or users from being compared; empty if there is none."""
     if not needs_key_check(status.cluster):
         return next((problem.says for problem in status.problems if _is_outage(problem)), "")
+    for problem in status.problems:
+        if problem.about == ALL_HOSTS and not facts.is_only_counted:
+            return problem.says
     check = facts.last_sufficient_check
     has_listed_all = check is not None and not check.unlisted_users
     for problem in filter(is_unchecked, status.problems):

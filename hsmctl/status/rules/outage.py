@@ -20,6 +20,8 @@ from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, 
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 from hsmctl.sync.rules.evidence.host_results import failed_hosts
 
+ALL_HOSTS = "client hosts"
+"""The value of `Problem.about` in the problem of an outage."""
 _HOST_CHECK = Subject(Topic.CHECK, EvidenceLevel.HOST)
 
 
@@ -30,6 +32,11 @@ class Outage:
     failures: Sequence[StoredFinding]
     stored: OpenProblem | None = None
     """The problem of one of these hosts, if an earlier check has found them."""
+
+    @property
+    def failed_sources(self) -> set[str]:
+        """The names under which a check reports these failures: each host's, and that of the hosts as a source."""
+        return {EvidenceLevel.HOST, *(failure.name for failure in self.failures)}
 
     @property
     def problem_ids(self) -> set[str]:
@@ -82,17 +89,17 @@ def outage_problem(outage: Outage, facts: Facts) -> Problem:
     hosts = sorted({failure.name for failure in outage.failures})
     is_one = len(hosts) == 1
     noun, pronoun = ("host", "Its") if is_one else ("hosts", "Their")
-    says = (
-        f"client {noun} {list_names(hosts)} did not connect to the HSMs, which AWS calls healthy, and no other host"
-        f" was used instead. {pronoun} set-up may be the cause, or the network"
-    )
+    says = f"client {noun} {list_names(hosts)} did not connect to the HSMs, which AWS calls healthy"
+    if outage.stored:
+        says = f"last sync check: incomplete: {says}"
+    reason = outage.failures[0].says.removeprefix("client ")
     return Problem(
         topic=StatusTopic.REACH,
         severity=StatusSeverity.CRITICAL,
         cause=Cause.NOT_CONNECTED,
         brief="no connection",
-        says=says,
-        about="client hosts",
+        says=f"{says}. {pronoun} set-up may be the cause, or the network: {reason}",
+        about=ALL_HOSTS,
         client=hosts[0] if is_one else "",
         as_of=outage.stored.found_in.at if outage.stored else None,
         stored=outage.stored,

@@ -189,6 +189,7 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     critical_hosts = {problem.client for problem in client_problems if problem.severity is StatusSeverity.CRITICAL}
     if outage := find_outage(facts, blocked_hosts | critical_hosts):
         client_problems.insert(0, outage_problem(outage, facts))
+        clients_with_problems |= outage.failed_sources
         explained_ids |= outage.problem_ids
     stored_problems = [problem for problem in stored_problems if problem.discriminator not in explained_ids]
 
