@@ -55,7 +55,7 @@ def reading_policy_hint(places: Sequence[str]) -> str:
 class AwsPassword:
     """One user's password in a secret or a parameter, which is named by its name or ARN."""
 
-    def __init__(self, aws: Aws, source: Source, user: str, *, suffix: str = "") -> None:
+    def __init__(self, aws: Aws, source: Source, user: str, *, suffix: str = "", region: str = "") -> None:
         """Prepare the access; nothing is read yet.
 
         Args:
@@ -64,11 +64,13 @@ class AwsPassword:
             user: The HSM user whose password it is; empty for a token without users.
             suffix: Empty for the current password, `.pending` for the next one, or `.replaced-TIME` for an earlier one.
                 In Secrets Manager these are the labels AWSCURRENT, AWSPENDING and `replaced-TIME`.
+            region: Where a name is looked up, if not in the region of the command.
         """
         self._aws = aws
         self._source = source
         self._user = user
         self._suffix = suffix
+        self._other_region = region
         self._pending = suffix == PENDING_SUFFIX
         self._is_parameter = source.kind is SourceKind.PARAMETER
         self._name = source.aws_name + (suffix if self._is_parameter else "")
@@ -108,6 +110,13 @@ class AwsPassword:
         password.source = aws_source(self.word)
         password.version = version
         return password
+
+    def exists(self) -> bool:
+        """Return whether the secret or parameter exists, without reading the password. Raises Denied."""
+        if self._is_parameter:
+            return self._call("GetParameter", Name=self._name) is not None
+        description = self._call("DescribeSecret", SecretId=self._name)
+        return description is not None and "DeletedDate" not in description
 
     def check_free(self) -> None:
         """Raise an error if the location already has a value, or is a parameter of another account."""
@@ -265,7 +274,7 @@ class AwsPassword:
         parts = self._name.split(":")
         if parts[0] == "arn" and len(parts) > 5:
             return parts[3]
-        return self._aws.plane.region
+        return self._other_region or self._aws.plane.region
 
     def _too_many_labels_hint(self) -> str:
         secret = f"--secret-id {shell_word(self._name)}"

@@ -50,6 +50,18 @@ def is_same_place(first: str, first_home: SecretLocation, second: str, second_ho
     return has_same_name and not first_location.differs_from(second_location)
 
 
+def names_of_copies(source: Source, region: str) -> tuple[Source, ...]:
+    """Return the names by which another region would have a copy of a password in this one; none if it is not here."""
+    if not source.in_aws:
+        return ()
+    location, names = _resolve(source, SecretLocation(region))
+    if location.region != region:
+        return ()
+    if source.kind is SourceKind.PARAMETER:
+        names = tuple(f"/{name}" if "/" in name else name for name in names)
+    return tuple(Source(source.kind, (name,)) for name in names)
+
+
 def _json_field(source: Source) -> str:
     """Return the field of a JSON secret that holds the password."""
     return source.json_field or "password"

@@ -29,7 +29,9 @@ from hsmctl.cluster.rules.past_drills import (
 )
 from hsmctl.cluster.rules.safety_checks import newest_ready
 from hsmctl.connection import Service
+from hsmctl.password.same_place import names_of_copies
 from hsmctl.recovery.io.account import AwsRecoveryAccount
+from hsmctl.recovery.io.password_copies import AwsPasswordCopies
 from hsmctl.recovery.manifests import Manifests
 from hsmctl.recovery.rules import proof, standby
 from hsmctl.recovery.rules.client_loss import entries_for, has_address_of
@@ -72,6 +74,9 @@ class RecoveryReports(Service):
             )
         else:
             standby_findings = (standby.judge_missing_standby(regions, newest_backup_id),)
+        standby_name = standby_region.name if standby_region else region
+        copied_passwords = self._copied_passwords(cluster, standby_name, reads)
+        standby_findings += tuple(standby.judge_passwords(self.plane.region, standby_name, copied_passwords))
         # A new cluster has no backup yet, so the lack of a backup, a restore test or a copy is only a warning.
         if proof.is_just_restored(cluster, backups, past_drills, self.clock.now()):
             home_findings = tuple(proof.soften_before_first_backup(finding, cluster) for finding in home_findings)
@@ -82,7 +87,7 @@ class RecoveryReports(Service):
             level=worst((*home_findings, *standby_findings)),
             proof=proof.newest_proof(drills),
             home=home_findings,
-            standby_region=standby_region.name if standby_region else region,
+            standby_region=standby_name,
             standby=standby_findings,
         )
 
@@ -175,6 +180,22 @@ class RecoveryReports(Service):
         yield from standby.judge_quotas(region, hsm_count, wait_for_quotas())
         yield standby.judge_clone(region, hsm_count, past_drills, self.clock.now())
         yield standby.judge_clients(region, clients)
+
+    def _copied_passwords(self, cluster: Cluster, region: str | None, reads: TimedReads) -> dict[str, Outcome[bool]]:
+        """Return for each user whose password is kept in the home region whether the standby `region` has it too."""
+        context = self.connection.context_of(cluster)
+        sources = [*context.passwords.items(), (context.user, context.password)]
+        sources += [(token.user, token.password) for token in context.tokens if token.cluster == cluster.cluster_id]
+        names_by_user = {
+            user.lower(): names
+            for user, source in sources
+            if user and source and (names := names_of_copies(source, self.plane.region))
+        }
+
+        def is_copied(user: str) -> bool:
+            return region is not None and self.use(AwsPasswordCopies).exists(region, names_by_user[user])
+
+        return reads.start_each(list(names_by_user), is_copied)()
 
     def _ready_clients(self, cluster: Cluster, region: StandbyRegion, reads: TimedReads) -> dict[str, Outcome[bool]]:
         """Return for each client whether it is ready to use the standby region.

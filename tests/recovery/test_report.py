@@ -4,11 +4,13 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from botocore.exceptions import ClientError
 from support.recovery.drill_world import BACKUP, DrillWorld
-from support.world import CLUSTER, NOW, REGION, ZONES, FakeAws, FakePlane, hsm, three_hsms
+from support.world import CLUSTER, NOW, REGION, ZONES, FakeAws, FakePlane, aws_context, hsm, three_hsms
 
 from hsmctl.aws.cluster import Backup, BackupState
 from hsmctl.base.errors import Unreachable
+from hsmctl.base.secret import aws_source
 from hsmctl.cluster.rules.creation_checks import Quota
 
 WEST = "eu-west-1"
@@ -23,17 +25,36 @@ CLONE = replace(
 )
 
 
+class Secrets(dict):
+    """The secrets and parameters of a region, by name."""
+
+    error = "ResourceNotFoundException"
+
+    def describe_secret(self, **request):
+        (name,) = request.values()
+        if name not in self:
+            raise ClientError({"Error": {"Code": self.error}}, "DescribeSecret")
+        return self[name]
+
+    get_parameter = describe_secret
+
+
 class TwoRegions(FakeAws):
     def __init__(self, plane):
         super().__init__(plane)
         self.west = FakePlane()
         self.west.backup_list = ()
+        self.west_secrets = Secrets()
 
     def regions(self):
         return [REGION, WEST]
 
     def plane_in(self, region, tries):
         return self.west
+
+    def client(self, service, region):
+        assert region == WEST
+        return self.west_secrets
 
 
 @pytest.fixture
@@ -102,6 +123,54 @@ def test_a_quota_must_allow_as_many_hsms(world, documented, level):
 def test_a_region_that_does_not_answer_is_unknown(world):
     world.aws.west.error = Unreachable(WEST, "no answer")
     assert missing(world)["backup copy"] == "unknown"
+
+
+def password_findings(world, source):
+    context = replace(aws_context(), passwords={"admin": aws_source(source)})
+    data = world.run("recovery", "report", "-o", "json", context=context).document["data"]
+    return [finding for finding in data["standby"] if finding["topic"] == "passwords"]
+
+
+@pytest.mark.parametrize(
+    ("source", "name"),
+    [
+        ("secretsmanager:hsm/admin#password", "hsm/admin"),
+        (f"secretsmanager:arn:aws:secretsmanager:{REGION}:111122223333:secret:hsm/admin-a1B2c3", "hsm/admin"),
+        ("ssm:/hsm/admin", "/hsm/admin"),
+    ],
+)
+def test_a_password_in_the_home_region_is_a_warning_until_the_standby_has_it(world, source, name):
+    world.aws.west.backup_list = (COPY,)
+    (finding,) = password_findings(world, source)
+    assert finding["level"] == "warn"
+    assert finding["says"] == f"the password of admin can be read only in {REGION}"
+    world.aws.west_secrets[name] = {}
+    (finding,) = password_findings(world, source)
+    assert finding["level"] == "ok"
+
+
+def test_a_password_is_named_before_there_is_a_standby_region(world):
+    (finding,) = password_findings(world, "secretsmanager:hsm/admin")
+    assert finding["names"] == ["admin"]
+
+
+def test_a_password_in_another_region_is_no_finding(world):
+    assert not password_findings(world, f"secretsmanager:arn:aws:secretsmanager:{WEST}:111122223333:secret:admin")
+
+
+def test_a_deleted_copy_of_a_password_does_not_count(world):
+    world.aws.west.backup_list = (COPY,)
+    world.aws.west_secrets["hsm/admin"] = {"DeletedDate": NOW}
+    (finding,) = password_findings(world, "secretsmanager:hsm/admin")
+    assert finding["level"] == "warn"
+
+
+def test_a_copy_that_iam_hides_is_only_a_warning(world):
+    world.aws.west.backup_list = (COPY,)
+    world.aws.west_secrets.error = "AccessDeniedException"
+    (finding,) = password_findings(world, "secretsmanager:hsm/admin")
+    assert finding["level"] == "warn"
+    assert "secretsmanager:DescribeSecret denied" in finding["says"]
 
 
 def test_the_own_region_cannot_take_over(world):

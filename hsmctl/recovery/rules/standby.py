@@ -1,8 +1,8 @@
 """Judges whether another region could take over from a cluster, for the second part of `recovery report`.
 
-A standby region needs a copy of a backup, enough quota, client hosts, and ideally a clone: a cluster that was restored
-from such a copy. `recovery/report.py` reads the regions, and the functions here return findings with a level, a message
-and a fix. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
+A standby region needs a copy of a backup, enough quota, client hosts, the passwords, and ideally a clone: a cluster
+that was restored from such a copy. `recovery/report.py` reads the regions, and the functions here return findings with
+a level, a message and a fix. See the CloudHSM user guide, pages copy-backup-to-region and cloned-clusters.
 """
 
 from __future__ import annotations
@@ -156,6 +156,28 @@ def judge_clone(region: StandbyRegion, hsm_count: int, drills: Sequence[PastDril
     says = f"{size_text}; restored {age(now, clone.created)} ago, and newer keys are not copied to it"
     fix = Command("cluster scale", cluster=clone.cluster_id, options={"--to": str(hsm_count), **in_region})
     return RecoveryFinding("clone", *((OK, says, "") if len(clone.active_hsms) >= hsm_count else (WARN, says, fix)))
+
+
+def judge_passwords(home: str, standby: str | None, copied: Mapping[str, Outcome[bool]]) -> Iterator[RecoveryFinding]:
+    """Check that the passwords can be read without the home region. A restored cluster accepts only those.
+
+    Args:
+        standby: The region that should take over; None if there is none yet.
+        copied: For each user whose password is kept in the home region, whether the standby region has it too.
+    """
+    if not copied:
+        return
+    topic = "passwords"
+    users = tuple(sorted(user for user, outcome in copied.items() if not (isinstance(outcome, Ok) and outcome.value)))
+    if not users:
+        yield RecoveryFinding(topic, OK, f"{standby} has secrets or parameters with the same names; not compared")
+        return
+    whose = f"the {'passwords' if users[1:] else 'password'} of {list_names(users)}"
+    says = f"{whose} can be read only in {home}"
+    if errors := [outcome.error for outcome in copied.values() if isinstance(outcome, Failed)]:
+        says = f"{whose} cannot be read while {home} is down, unless {standby} has a copy; {errors[0].what}"
+    fix = f"replicate each secret to {standby or 'the other region'}, or copy each parameter there under the same name"
+    yield RecoveryFinding(topic, WARN, says, fix, users)
 
 
 def judge_clients(region: StandbyRegion, ready: Mapping[str, Outcome[bool]]) -> RecoveryFinding:
