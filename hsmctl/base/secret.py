@@ -491,6 +491,7 @@ def _from_text(raw: bytes, what: str) -> Secret:
     """Return the secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
     if_correct = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
+    if_correct += "; if an option names the file, omit that option and type the secret"
     return _validate_secret(decode_text(raw, what).rstrip("\n"), what, if_correct)
 
 

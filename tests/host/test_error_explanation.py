@@ -109,3 +109,20 @@ def test_a_failed_replication_of_a_user_is_not_to_be_repeated():
     error = as_error("user replicate", "User replicate failed on 3 of 3 connections")
     assert "another user of this name" in error.why
     assert "again" not in error.hint
+
+
+@pytest.mark.parametrize(
+    ("text", "sources"),
+    [
+        ("PKCS11_get_private_key returned NULL", ["application"]),
+        ("PKCS#11 module:ERR_CKR_error:PIN incorrect\nPKCS11_get_private_key returned NULL", ["pkcs11"]),
+        ("The AWS Access Key Id you provided does not exist in our records.", []),
+    ],
+)
+def test_a_refused_login_is_no_missing_key(text, sources):
+    assert [explanation.source for explanation in explain(text)] == sources
+
+
+def test_a_forbidden_use_is_answered_with_the_list_of_attributes():
+    (explanation,) = explain("com.amazonaws.cloudhsm.jce.jni.exception.KeyUsageException")
+    assert "hsmctl key list" in explanation.next

@@ -40,13 +40,17 @@ _WINDOWS = (
 )
 """HRESULT and NTSTATUS values, which lie in the range that PKCS#11 leaves to vendors."""
 _MISSING_KEY = re.compile(
-    r"(?<!host )(?<!specified )\b(?:key|key ?pair|object handle|alias)(?: (?!file)\S{1,80}){0,4}?"
+    r"(?<!host )(?<!specified )(?<!access )\b(?:key|key ?pair|object handle|alias)(?: (?!file)\S{1,80}){0,4}?"
     r" (?:not (?:be )?found|does not exist)"
     r"|\bno such key\b|pkcs11\.exceptions\.NoSuchKey|\bno (?:private |secret |matching )?keys? found|\bkey_?not_?found"
-    r"|\b(?:cannot|can't|could not|couldn't|failed to|unable to) find (?:the |a )?(?:private |secret )?key\b(?! file)"
-    r"|PKCS11_get_private_key returned NULL",
+    r"|\b(?:cannot|can't|could not|couldn't|failed to|unable to) find (?:the |a )?(?:private |secret )?key\b(?! file)",
     re.IGNORECASE,
 )
+_NO_PRIVATE_KEY = re.compile(r"PKCS11_get_private_key returned NULL", re.IGNORECASE)
+"""OpenSSL's engine says this of a missing key, but also after a refused login."""
+_PIN_IN_WORDS = re.compile(r"\bPIN (incorrect|locked|expired)\b")
+"""How that engine words a return value."""
+_REFUSED_PIN = re.compile(r"PIN[ _](?:incorrect|locked|expired|invalid)|\blogin failed", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +85,10 @@ def explain(text: str) -> tuple[Explanation, ...]:
 
 
 def _missing_key(text: str) -> Iterator[Explanation]:
-    if match := _MISSING_KEY.search(text):
+    match = _MISSING_KEY.search(text)
+    if not (match or _REFUSED_PIN.search(text)):
+        match = _NO_PRIVATE_KEY.search(text)
+    if match:
         yield Explanation(
             found=printable(match[0]),
             source="application",
@@ -110,6 +117,7 @@ def _key_store_errors(text: str) -> Iterator[Explanation]:
 def _return_values(text: str) -> Iterator[str]:
     """The names of the return values in a text."""
     yield from (name for name in _NAME.findall(text) if name in _NUMBERS)
+    yield from (f"CKR_PIN_{state.upper()}" for state in _PIN_IN_WORDS.findall(text))
     numbers = [_as_int(number) for number in _candidate_numbers(text)]
     yield from (NAMES[number] for number in numbers if number in NAMES)
     yield from (f"CKR_VENDOR_DEFINED + 0x{number - VENDOR_DEFINED:X}" for number in numbers if _is_vendor(number))

@@ -114,7 +114,8 @@ JAVA_MESSAGES = (
     JavaMessage(
         (f"{_PACKAGE}.KeyUsageException",),
         "the key may not be used for this operation",
-        "compare the key's attributes, such as sign or decrypt, with the operation",
+        "compare the key's attributes, such as sign or decrypt, with the operation: "
+        + Command("key list", cluster=SAME_CLUSTER, options={"-o": "wide"}),
         "java-lib-javadocs_5",
     ),
     JavaMessage(
