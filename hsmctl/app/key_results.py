@@ -26,7 +26,7 @@ from hsmctl.key.commands.issue import CertificateWritten
 from hsmctl.key.commands.key_table import KeyRow
 from hsmctl.key.commands.lint import KeyLint
 from hsmctl.key.commands.sign import SignatureChecked, SignatureMade
-from hsmctl.token.rules.key import MaterialKind, text
+from hsmctl.token.rules.key import MaterialKind, ObjectClass, text
 from hsmctl.token.rules.key_name import name_in_result
 from hsmctl.token.rules.key_purpose import USES
 
@@ -72,6 +72,7 @@ def _summarize_new_key(
         ("Type", key.algorithm),
         ("Objects", ", ".join(row.object_class.replace("-", " ") for row in keys)),
         ("Usage", ", ".join(use for use in USES if any(use in row.attributes for row in keys))),
+        ("Extractable", _extractable_text(keys)),
         ("ID", key.key_id.hex()),
         (fingerprint_label, (key.fingerprint or b"").hex()),
         ("Present on", ", ".join(document.seen_on)),
@@ -80,6 +81,14 @@ def _summarize_new_key(
     if not isinstance(document, KeyDerived):
         notes += sharing_lines(document.sharing)
     return ResultSummary(headline=f"{action} {key.label}", facts=facts, notes=notes)
+
+
+def _extractable_text(keys: Sequence[KeyRow]) -> str:
+    """Return yes or no for a secret or private key; empty if there are only public objects."""
+    secrets = [row for row in keys if row.object_class in (ObjectClass.SECRET, ObjectClass.PRIVATE)]
+    if not secrets:
+        return ""
+    return "yes" if "extractable" in secrets[0].attributes else "no"
 
 
 def _summarize_import(imported: ImportedKey, *, is_unwrapped: bool) -> ResultSummary:

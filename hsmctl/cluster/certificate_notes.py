@@ -165,6 +165,16 @@ class CertificateNotes(Service):
             return set()
         return {stored.sha256 for stored in reading.certificates if stored.is_dismissed} if reading else set()
 
+    def stored(self, cluster_id: str) -> tuple[SeenCertificate, ...]:
+        """Return the certificates in a cluster's storage as they were last noted; none if that cannot be read."""
+        try:
+            observations = self.connection.history.memory(cluster_id).observations
+        except (Conflict, Unreachable) as error:
+            _logger.info("the known certificates were not read: %s", error)
+            return ()
+        reading = certificate_readings(observations).get((CertificateKind.STORED, ""))
+        return reading.certificates if reading else ()
+
     def note_integrations(self, cluster_id: str, host: str, pems: Iterable[tuple[str, str, str]]) -> None:
         """Note the certificates of all integrations on a host that use a cluster, each as PEM, name and product."""
         reading = self._reading(CertificateKind.INTEGRATION, host, _parse(pems))
@@ -243,7 +253,7 @@ def _stored_certificates(
     """Return the certificates among a token's objects, each with `user` as its `part`.
 
     Only new ones are read, because an HSM allows ten reads a second. A known one is recognized by `material.digest`,
-    the SHA-256 that the listing gives for the object.
+    the SHA-256 that the listing gives for the object. A summary that an earlier release has stored is made again.
     """
     known_by_digest = {certificate.sha256: certificate for certificate in earlier_certificates}
     certificates = []
@@ -251,7 +261,7 @@ def _stored_certificates(
         if key.identity.object_class is not ObjectClass.CERTIFICATE:
             continue
         certificate = known_by_digest.get(key.material.digest.hex()) if key.material else None
-        if certificate is None:
+        if certificate is None or certificate.is_self_signed is None:
             from hsmctl.cluster.io.seen_certificates import summarize_der_certificate  # loads cryptography
 
             certificate = summarize_der_certificate(token.objects.values(key).get("value", b""), "")

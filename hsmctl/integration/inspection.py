@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property, partial
 
+from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError
 from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.connection import Connection
 from hsmctl.integration.host_steps import handshake_findings
-from hsmctl.integration.io.certificates import chain_finding, read_certificates
+from hsmctl.integration.io.certificates import certificates_in, chain_finding, read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import host_checks, key_checks, oracle
 from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
@@ -26,7 +27,15 @@ from hsmctl.integration.rules.files import foreign_files, foreign_finding, parts
 from hsmctl.integration.rules.finding import bad, ok, unknown, unread, warn, worst
 from hsmctl.integration.rules.host import HostFile, ServiceState
 from hsmctl.integration.rules.host_commands import configuration_tests
-from hsmctl.integration.rules.integration import CERTIFIED, RECORD, SERVERS, Integration, Product, ServiceKey
+from hsmctl.integration.rules.integration import (
+    CERTIFIED,
+    RECORD,
+    SERVERS,
+    HsmLibrary,
+    Integration,
+    Product,
+    ServiceKey,
+)
 from hsmctl.integration.rules.local_edits import LocalEdits
 from hsmctl.integration.server_configuration import other_sites
 from hsmctl.integration.service_keys import ServiceKeys, name_of
@@ -213,18 +222,26 @@ class IntegrationInspection:
         public_keys = {key.label: service_keys.public_key(key) for key in private_keys}
         for key in private_keys if integration.product in CERTIFIED else ():
             yield key_checks.signing_finding(service_keys.listed[key.identity])
-            yield from _run_check("certificate", partial(self._check_certificate, key, public_keys[key.label]))
+            yield from _run_check(
+                "certificate", partial(self._check_certificate, service_keys, key, public_keys[key.label])
+            )
         if public_keys:
             folders = [folder for folder in (*_KEY_FOLDERS, integration.home) if folder]
             yield from key_checks.key_file_findings(public_keys, self.host.key_files(folders), folders)
 
-    def _check_certificate(self, key: ServiceKey, public_key: str) -> Iterator[Finding]:
+    def _check_certificate(self, service_keys: ServiceKeys, key: ServiceKey, public_key: str) -> Iterator[Finding]:
         """Check the certificate file on the host against the HSM's public key, and verify its chain."""
         path = self.one.path(f"{key.kind}.crt")
         installed = read_certificates(self._files.get(path, HostFile()).content, path)
         now = self.connection.clock.now()
         yield key_checks.certificate_finding(self.one, key, installed[0], public_key, now)
         yield chain_finding(self.one, key, "".join(certificate.pem for certificate in installed), now)
+        if self.one.library is HsmLibrary.SUNPKCS11:  # it takes the issuers from the token, not from the file
+            cluster_id = self.one.cluster_id
+            delete = Command(
+                "key delete", cluster=cluster_id or None, options={"--on": "" if cluster_id else self.one.token}
+            )
+            yield from service_keys.check_namesakes(certificates_in(installed[0].pem)[0], delete)
 
     def _check_next_start(self, *, safe: bool) -> Iterator[Finding]:
         """Run the product's configuration tests, to find out whether the service would start again.

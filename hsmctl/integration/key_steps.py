@@ -25,6 +25,7 @@ from hsmctl.cluster.output_kinds import CSR_FILE
 from hsmctl.connection import Connection
 from hsmctl.integration.io.certificates import (
     attach_chain,
+    certificates_in,
     chain_finding,
     complete_chain,
     read_certificates,
@@ -40,8 +41,10 @@ from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, chec
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import ServiceKeys, name_of
 from hsmctl.key.io.alternative_names import alternative_names
+from hsmctl.key.io.chains import is_root
 from hsmctl.key.io.continuity import BreakKind
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.namesakes import new_namesakes
 from hsmctl.key.io.subjects import parse_subject
 from hsmctl.key.rules.change_steps import KeyAction
 from hsmctl.key.rules.issuing import CertificateOrder
@@ -179,8 +182,25 @@ class KeyPlanner:
                 finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
                 if finding.level is FindingLevel.WARN:
                     breaks = [found for found in breaks if found.kind is not BreakKind.ROOT]  # it says the same
-                    yield f"{finding.says} (" + finding.fix + ")"
+                    if not (renewal and renewal.missing_only_issuer):  # the refusal says it
+                        yield f"{finding.says} (" + finding.fix + ")"
             yield from (f"for {key.label}, {found.says}" for found in breaks)
+            if integration.library is HsmLibrary.SUNPKCS11 and source.chosen:
+                yield from self._namesake_warnings(integration, key)
+
+    def _namesake_warnings(self, integration: Integration, key: ServiceKey) -> Iterator[str]:
+        """Warn of the CAs that Java can confuse once the key's issuers are stored. Its root is not stored."""
+        has_ca_key = self.options.certificates.ca_key
+        chain = certificates_in(self._ca_certificate(integration) if has_ca_key else key.certificate)
+        if not chain:
+            return
+        stored = self.hsm.stored_certificates()
+        after = [*(member for member in chain if not is_root(member)), *stored]
+        if chain[0] not in after:
+            return
+        installed = certificates_in(predecessor(self.before, key).certificate)[0] if self.before else None
+        for namesakes in new_namesakes(chain[0], after, installed, stored):
+            yield f"for {key.label}, {namesakes.says}; afterwards, follow " + integration.command("check")
 
     def steps(self, integration: Integration) -> Iterator[Step]:
         """Yield the steps that create missing keys and certificates, and that store certificates for SunPKCS11.

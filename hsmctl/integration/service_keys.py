@@ -21,7 +21,7 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
-from hsmctl.integration.rules.finding import unread
+from hsmctl.integration.rules.finding import unread, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import coverage_finding, listed_keys, presence_finding
 from hsmctl.integration.rules.steps import IntegrationChange
@@ -29,7 +29,10 @@ from hsmctl.integration.token_environment import configured_values
 from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.creating.labels import LabelChecks
 from hsmctl.key.finding.key_references import KeyReferences
+from hsmctl.key.finding.namesake_steps import NamesakeStep
+from hsmctl.key.io.chains import readable_certificates
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.namesakes import namesakes_above
 from hsmctl.key.rules.labels import future_keys
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
@@ -47,6 +50,8 @@ from hsmctl.token.rules.pkcs11_uri import Uri
 from hsmctl.token.rules.replica import Reading, Replica
 
 if TYPE_CHECKING:
+    from cryptography import x509
+
     from hsmctl.host.io.cli_session import CliSession
 
 
@@ -241,6 +246,30 @@ class ServiceKeys:
             stored = token.objects.find(_certificate_identity(key.identity.label, key.identity.key_id))
             values = [token.objects.values(handle).get("value") for handle in stored]
         return "".join(ssl.DER_cert_to_PEM_cert(value) for value in values if value and value != own_value)
+
+    def check_namesakes(self, certificate: x509.Certificate, delete: Command) -> list[Finding]:
+        """Report the stored CAs that Java can confuse in a certificate's chain; `delete` lacks only its arguments."""
+
+        def read(_: Replica, token: Token) -> list[Finding]:
+            search = KeySearch.for_token(token)
+            stored = search.find_certificates()
+            findings = []
+            for namesakes in namesakes_above(certificate, readable_certificates(key.der for key in stored)):
+                step = NamesakeStep(namesakes, stored, search.has_key_for, self.connection.clock.now())
+                findings.append(warn("stored issuers", namesakes.says, step.text(delete)))
+            return findings
+
+        return self._user_connection.token_opener.read(self.replicas, seconds_left(), read)
+
+    def stored_certificates(self) -> list[x509.Certificate]:
+        """Return the readable certificates of the token."""
+
+        def read(_: Replica, token: Token) -> list[x509.Certificate]:
+            search = KeySearch.for_token(token)
+            search.try_certificates()
+            return readable_certificates(key.der for key in search.keys if key.is_certificate)
+
+        return self._user_connection.token_opener.read(self.replicas, seconds_left(), read)
 
     def store_certificates(self, key: ServiceKey) -> None:
         """Store the key's certificate and its issuers on the token.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -109,6 +110,68 @@ def test_java_minds_an_issuer_with_a_new_key(world):
     apply(world, site(ISSUING), ISSUING_CERTIFICATE, options=options)
     namesake = Holder(ISSUING.subject)
     assert "two stored CAs" in apply(world, site(namesake), namesake.certificate(ROOT), verb="plan")
+
+
+JAVA = "--product java --user app --key site"
+
+
+@pytest.fixture
+def java(world):
+    """A Java program on a token without other certificates."""
+    objects = world.real["alpha"].objects
+    for certificate in objects.find({"class": 1}):
+        objects.destroy(certificate)
+    apply(world, site(ISSUING), ISSUING_CERTIFICATE, ROOT_CERTIFICATE, options=JAVA)
+    return world
+
+
+def test_the_check_of_java_reports_a_namesake_until_its_step_is_taken(java):
+    for issuer in (SECOND, Holder(SECOND.subject)):
+        apply(java, site(issuer), issuer.certificate(ROOT))
+    assert java.problems()["stored issuers"].startswith("warn: two stored CAs")
+    (step,) = re.findall(r"hsmctl (key delete .*)", java.run("integration", "check").out)
+    assert "breaks the chain" not in java.do(f"{step} --confirm alpha").out
+    assert "stored issuers" not in java.problems()
+
+
+def test_java_is_warned_of_a_namesake_that_another_program_has_stored(java):
+    namesake = Holder(SECOND.subject)
+    Path("other.pem").write_bytes(as_pem([namesake.certificate(ROOT)]))
+    java.do("key cert import other.pem --label other")
+    assert "stored issuers" not in java.problems()
+    assert "two stored CAs" in apply(java, site(SECOND), SECOND.certificate(ROOT), verb="plan")
+
+
+def test_the_recorded_root_of_java_is_no_namesake_of_its_cross_certificate(java):
+    said = apply(java, site(ISSUING), ISSUING_CERTIFICATE, ROOT.certificate(ANCIENT), ROOT_CERTIFICATE)
+    assert not warnings_of(said)
+    assert "stored issuers" not in java.problems()
+
+
+@pytest.mark.parametrize("days", [400, -1])
+def test_an_added_cross_certificate_leaves_the_path_to_the_known_root(web, days):
+    assert not warnings_of(apply(web, site(ISSUING), ISSUING_CERTIFICATE, ROOT.certificate(ANCIENT, days=days)))
+    assert "chain" not in web.problems()
+
+
+def test_the_known_root_does_not_excuse_an_expired_issuer(web):
+    assert "is valid only" in apply(web, site(SECOND), SECOND.certificate(ROOT, days=-1), code=ExitCode.CONFLICT)
+
+
+def test_a_dropped_cross_certificate_is_named_although_the_root_is_known(web):
+    apply(web, site(ISSUING), ISSUING_CERTIFICATE, ROOT.certificate(ANCIENT))
+    (warning,) = warnings_of(apply(web, site(ISSUING), ISSUING_CERTIFICATE, ROOT_CERTIFICATE))
+    assert "trust only CN=Ancient" in warning
+
+
+def test_a_refusal_names_the_missing_issuer_in_no_warning(web):
+    assert not warnings_of(apply(web, site(SECOND), code=ExitCode.CONFLICT))
+
+
+def test_a_certificate_that_lacks_a_served_name_is_answered_with_the_option_for_names(web):
+    renewed = SITE.certificate(ISSUING, hosts("b.test"))
+    assert "--server-name" in apply(web, renewed, code=ExitCode.CONFLICT)
+    apply(web, renewed, options="--server-name b.test")
 
 
 def test_a_stored_issuer_that_does_not_fit_leaves_java_without_any(world):

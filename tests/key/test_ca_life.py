@@ -15,6 +15,7 @@ import pytest
 from support.forked_runs import require
 from support.integration.service_world import ServiceWorld
 from support.key.ca_walk import NAMES, CaWalk
+from support.key.expiry_walk import ExpiryWalk
 from support.key.key_token import HeldTokens
 from support.key.outside_ca import as_pem
 from support.token.softhsm_token import MODULE, PASSWORD, USER
@@ -97,6 +98,16 @@ def check(walk: CaWalk, steps: int) -> None:
 )
 def test_what_openssl_verified_still_verifies(world, seed, steps):
     check(CaWalk(world, seed), steps)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))])
+def test_status_alarms_for_what_is_in_use_and_each_alarm_ends_by_its_step(world, seed):
+    outcomes = ExpiryWalk(world, seed).run(waits=14)
+    print(f"\n{dict(outcomes)}")  # noqa: T201
+    assert outcomes.keys() == {
+        *("asked", "namesake deleted", "former retired"),
+        *("second-cross renewed", "drivers renewed", "site renewed"),
+    }
 
 
 @pytest.mark.slow

@@ -142,6 +142,28 @@ def test_the_file_of_last_year_is_a_break(world):
     assert "expires earlier" in said
 
 
+@pytest.mark.parametrize("change", [{"days": 20}, {"subject": "CN=signer,O=New"}])
+def test_what_cas_often_change_is_no_reason_to_go_back(world, change):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING))
+    said = import_certificates(world, "--key signer --replace", SIGNER.certificate(ISSUING, **change)).err
+    (warning,) = re.findall("warning: .*", said)
+    assert "to go back" not in warning
+
+
+def test_a_new_intermediate_is_no_warning(world):
+    import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
+    second = Holder("CN=Second")
+    chain = [SIGNER.certificate(second), second.certificate(ROOT)]
+    said = import_certificates(world, "--key signer --replace --chain", *chain).err
+    assert "warning" not in said
+    assert "note: this leaves the issuer signer-ca-1" in said
+
+
+def test_a_certificate_without_a_subject_is_called_so(world):
+    nameless = Holder("", ca=False).certificate(ISSUING)
+    assert "imported: a certificate without a subject" in import_certificates(world, "--label x", nameless).out
+
+
 def test_the_copy_of_a_renewed_ca_is_named_with_the_step_that_deletes_it(world):
     import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
     import_key(world, ISSUING, "issuing", CHAIN[0])
@@ -186,9 +208,9 @@ def test_an_import_warns_of_a_second_ca_with_the_same_name(world, has_key_in_fil
 
 
 @pytest.mark.parametrize("line", ["key import key.pem --for sign", "key cert import key.pem --chain"])
-def test_an_import_that_stores_nothing_has_no_way_back(world, line):
+def test_an_import_that_stores_nothing_has_no_warning(world, line):
     import_key(world, SIGNER, "signer", SIGNER.certificate(ISSUING), *CHAIN)
     namesake = Holder(ISSUING.subject)
     tools = Holder("CN=tools", ca=False)
     import_key(world, tools, "tools", tools.certificate(namesake), namesake.certificate(ROOT))
-    assert "to go back" not in world.do(f"{line} --label tools --if-missing").err
+    assert "warning" not in world.do(f"{line} --label tools --if-missing").err

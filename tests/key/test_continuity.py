@@ -187,16 +187,24 @@ def test_cas_that_certify_each_other_end_the_search():
     assert not breaks(leaf(), leaf(), circle)
 
 
-NAMESAKE = Holder(ISSUING.subject)
-BOTH = [*WHOLE, NAMESAKE.certificate(ROOT)]
+def test_a_cross_certificate_is_missed_although_its_issuer_is_not_at_hand():
+    check(
+        breaks(leaf(), leaf(), [*WHOLE, CROSS], WHOLE), "trust only CN=Other may refuse the new chain: it leads only to"
+    )
+
+
+def test_a_cross_certificate_that_stays_is_not_missed():
+    assert not breaks(leaf(), leaf(), [*WHOLE, CROSS])
+
+
+UNNAMED = ISSUING.certificate(ROOT, without=[x509.SubjectKeyIdentifier], serial=7)
 
 
 @pytest.mark.parametrize(
-    ("before", "issuer", "kinds"),
-    [(WHOLE, NAMESAKE, [BreakKind.NAMESAKE]), (BOTH, NAMESAKE, [BreakKind.NAMESAKE]), (BOTH, ISSUING, [])],
+    ("serial", "stored", "words"), [(8, [], "by its serial number"), (7, [], ""), (8, [leaf()], "")]
 )
-def test_two_cas_with_one_name_are_a_break_when_a_key_meets_them(before, issuer, kinds):
-    assert [found.kind for found in breaks(leaf(), LEAF.certificate(issuer), before, BOTH)] == kinds
+def test_a_ca_without_a_key_identifier_may_be_named_by_its_serial_number(serial, stored, words):
+    check(breaks(UNNAMED, ISSUING.certificate(ROOT, serial=serial), stored), words)
 
 
 @pytest.mark.parametrize("holder", [Holder(LEAF.subject), LEAF], ids=["another key", "the same key"])

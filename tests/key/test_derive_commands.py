@@ -38,6 +38,13 @@ def test_a_derived_key_is_listed_by_every_hsm_and_in_the_journal() -> None:
     assert hsmctl(world, *HKDF, "--label", "tenant-42", context=VAULT).code == ExitCode.CONFLICT
 
 
+def test_a_derived_key_is_shown_with_its_uses_and_both_directions_are_a_warning() -> None:
+    ran = hsmctl(World(), *HKDF, "--label", "tenant-42", "--for", "encrypt", context=VAULT)
+    assert "The secret key can encrypt and decrypt, and is not extractable." in ran.out
+    assert "--for encrypt lets tenant-42 decrypt too" in ran.err
+    assert "--attr" not in ran.err
+
+
 @pytest.mark.parametrize(
     "words",
     [

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,6 +21,8 @@ from hsmctl.base.errors import UsageError
 from hsmctl.change.rules.plan import Plan, Step
 from hsmctl.key.commands.data_key import DataKeyFiles
 from hsmctl.key.commands.file_output import KeyWritten
+from hsmctl.key.commands.generate import KeyMade
+from hsmctl.key.commands.key_table import key_row
 from hsmctl.screens.frame.command_form import show_answer
 from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.session.context_session import ContextSession
@@ -138,3 +141,10 @@ def test_a_narrow_strip_keeps_the_id_at_the_start_of_a_title() -> None:
     run = RunningChange(plan=plan, began=NOW, operation_id="01KAT", step_began=NOW)
     (line,) = strip_lines([run], [], NOW, 80)
     assert "Replace hsm-abcdefghijk of" in "".join(text for text, _ in line)
+
+
+@pytest.mark.parametrize(("attributes", "answer"), [({"extractable"}, "yes"), (set(), "no")])
+def test_a_new_key_is_shown_as_extractable_or_not(attributes, answer) -> None:
+    row = key_row(replace(aes("new"), attributes=frozenset(attributes)))
+    made = KeyMade(keys=(row,), made_on="a", seen_on=("a",), missing_on=(), coverage=None)
+    assert ("Extractable", answer) in key_result("generate", made).facts

@@ -11,11 +11,15 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from support.initialization import certificates
 from support.integration.service_world import ServiceWorld
+from support.key.holders import Holder
 from support.key.missing_keys import missing, report
+from support.key.outside_ca import as_pem
 from support.world import CLUSTER, HSMS, NOW, aws_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings.entries import ClientEntry
+from hsmctl.state.remember import store as store_observations
+from hsmctl.state.rules.certificates import certificate_readings
 
 CA = certificates.root("clients", NOW)
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -188,6 +192,93 @@ def test_an_old_certificate_that_has_the_id_of_another_key_is_deleted(world):
     (step,) = re.findall(r"hsmctl (key delete .*)", world.run("status").out)
     world.do(f"{step} {CONFIRM}")
     assert world.do("key cert list -o name").out == "new\n"
+
+
+def of_another_key(days):
+    return CA.below("app", NOW, ec.generate_private_key(ec.SECP256R1()), ca=False, days=(-1, days)).pem
+
+
+def test_beside_another_key_a_certificate_warns_until_its_end(world):
+    store(world, "drivers", lasting(5))
+    store(world, "installers", of_another_key(400))
+    assert alarms(world) == {"stored drivers": "warning"}
+    world.clock.sleep(timedelta(days=6).total_seconds())
+    assert alarms(world) == {}
+
+
+@pytest.mark.parametrize("step", [r"key delete .*?(?= or dismiss)", r"sync dismiss .*?--reason unused"])
+@pytest.mark.parametrize("printer", ["key cert import", "key import", "status"])
+def test_each_printed_step_ends_the_warning_after_a_change_of_key(world, printer, step):
+    store(world, "old", lasting(200))
+    Path("new.pem").write_text(of_another_key(400))
+    said = world.do(f"{printer.replace('status', 'key cert import')} new.pem --label new").err
+    if printer == "status":
+        world.clock.sleep(timedelta(days=190).total_seconds())
+        (said,) = (row["suggestion"] for row in cluster_row(world)["findings"] if row["about"] == "stored old")
+    line = re.search(step, said)[0]
+    world.do(f"{line} {CONFIRM}" if "delete" in line else line)
+    world.clock.sleep((NOW + timedelta(days=195) - world.clock.now()).total_seconds())
+    assert alarms(world) == {}
+
+
+@pytest.mark.parametrize("state", ["expired", "dismissed", "renewed"])
+def test_an_import_does_not_name_a_certificate_that_will_raise_no_alarm(world, state):
+    store(world, "old", lasting(-1 if state == "expired" else 5))
+    if state == "dismissed":
+        world.do("sync dismiss old --reason unused")
+    if state == "renewed":
+        store(world, "renewed", lasting(900))
+    Path("new.pem").write_text(of_another_key(400))
+    assert "same subject" not in world.do("key cert import new.pem --label new").err
+
+
+def test_an_expired_certificate_with_the_id_of_another_key_is_only_a_warning(world):
+    for name, pem in (("old", lasting(-1)), ("new", of_another_key(400))):
+        Path("new.pem").write_text(pem)
+        world.do(f"key import new.pem --label {name} --id 0a --allow-duplicate")
+    assert alarms(world) == {"stored old": "warning"}
+
+
+@pytest.fixture
+def root(world):
+    """The key and the certificate of a root, both stored as `root`."""
+    root = Holder("CN=Root")
+    Path("root.pem").write_bytes(root.key_pem + as_pem([root.certificate(days=4000)]))
+    world.do("key import root.pem --label root --for ca")
+    return root
+
+
+def store_with_root(world, certificate):
+    Path("new.pem").write_bytes(as_pem([certificate]))
+    return world.do("key cert import new.pem --key root --label other")
+
+
+@pytest.mark.parametrize("issuer", ["CN=Former", "CN=Root"])
+def test_a_cross_certificate_may_have_the_id_of_its_root_and_is_watched(world, root, issuer):
+    assert "same id" not in store_with_root(world, root.certificate(Holder(issuer))).err
+    assert alarms(world) == {}
+    listing = world.do("key cert list")
+    assert "same id" not in listing.err
+    assert listing.out.count("self-signed") == 1
+    world.clock.sleep(timedelta(days=390).total_seconds())
+    assert alarms(world) == {"stored other": "warning"}
+
+
+def test_a_listing_completes_what_an_earlier_release_has_noted(world, root):
+    store_with_root(world, root.certificate(Holder("CN=Root")))
+    reading = certificate_readings(world.history.memory(CLUSTER).observations)["stored", ""]
+    earlier = tuple(replace(known, is_self_signed=None, issuer_identifier="") for known in reading.certificates)
+    store_observations(world.history, CLUSTER, [replace(reading, certificates=earlier).as_observation()])
+    assert alarms(world) == {"stored other": "warning"}
+    world.do("key cert list")
+    assert alarms(world) == {}
+
+
+def test_the_step_for_a_shared_id_keeps_a_ca_certificate_that_is_not_renewed(world, root):
+    store_with_root(world, root.certificate(subject="CN=Renamed", days=5000))
+    world.do(re.search(r"hsmctl (key set .*)", world.run("status").out)[1])
+    assert alarms(world) == {}
+    assert set(world.do("key cert list -o name").out.split()) == {"root", "other"}
 
 
 def test_a_stored_certificate_is_followed_through_renaming_and_deletion(world):

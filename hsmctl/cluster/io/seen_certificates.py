@@ -8,14 +8,16 @@ such as an SDK component or a crypto user.
 from __future__ import annotations
 
 from contextlib import suppress
+from datetime import datetime
 from hashlib import sha256
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from hsmctl.base.certificate_signatures import issuer_of, subject_of
+from hsmctl.base.certificate_signatures import extensions_fault, is_authority, is_issued_by, issuer_of, subject_of
 from hsmctl.state.rules.certificates import SeenCertificate
+from hsmctl.state.rules.succession import are_cross_certified, renews
 
 _PARSE_ERRORS = (KeyError, TypeError, ValueError, x509.InvalidVersion)
 """The exceptions that cryptography raises for a malformed certificate."""
@@ -41,15 +43,28 @@ def summarize_der_certificate(der: bytes, name: str, part: str = "") -> SeenCert
         return None
 
 
+def is_renewal(new_der: bytes, old_der: bytes, now: datetime) -> bool:
+    """Return whether one certificate renews another."""
+    new = summarize_der_certificate(new_der, "")
+    old = summarize_der_certificate(old_der, "")
+    return new is not None and old is not None and renews(new, old, now)
+
+
+def are_cross_certificates(first_der: bytes, second_der: bytes) -> bool:
+    """Return whether two certificates are a CA's, for one key, from different issuers."""
+    first = summarize_der_certificate(first_der, "")
+    second = summarize_der_certificate(second_der, "")
+    return first is not None and second is not None and are_cross_certified(first, second)
+
+
 def _summarize(certificate: x509.Certificate, name: str, part: str) -> SeenCertificate:
     digest = sha256(certificate.public_bytes(Encoding.DER)).hexdigest()
     key_digest = digest  # a key that cannot be read equals no other
     with suppress(UnsupportedAlgorithm, ValueError):
         public_key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
         key_digest = sha256(public_key).hexdigest()
-    is_authority = False
-    with suppress(ValueError, x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        is_authority = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    extensions = () if extensions_fault(certificate) else certificate.extensions
+    values = {type(extension.value): extension.value for extension in extensions}
     return SeenCertificate(
         name=name,
         part=part,
@@ -60,5 +75,13 @@ def _summarize(certificate: x509.Certificate, name: str, part: str) -> SeenCerti
         sha256=digest,
         key_algorithm=certificate.public_key_algorithm_oid.dotted_string,
         key_sha256=key_digest,
-        is_authority=is_authority,
+        is_authority=is_authority(certificate),
+        is_self_signed=is_issued_by(certificate, certificate),
+        has_key_usage=x509.KeyUsage in values,
+        key_identifier=_identifier(values.get(x509.SubjectKeyIdentifier)),
+        issuer_identifier=_identifier(values.get(x509.AuthorityKeyIdentifier)),
     )
+
+
+def _identifier(value: x509.SubjectKeyIdentifier | x509.AuthorityKeyIdentifier | None) -> str:
+    return value.key_identifier.hex() if value and value.key_identifier else ""

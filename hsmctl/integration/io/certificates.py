@@ -24,7 +24,7 @@ from hsmctl.integration.rules.finding import bad, ok, warn
 from hsmctl.integration.rules.integration import Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import ServiceCertificate
 from hsmctl.key.io.certificates import extension
-from hsmctl.key.io.chains import CertificateChain, is_root
+from hsmctl.key.io.chains import CertificateChain, is_root, paths_of
 
 
 def read_certificates(pem: str, source: str) -> list[ServiceCertificate]:
@@ -49,7 +49,11 @@ def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, installed_pem
         installed_pem: The server's present certificates, which supply the issuers that those lack.
     """
     first, *others = x509.load_pem_x509_certificates((leaf_pem + issuers_pem).encode())
-    chain = CertificateChain.of(first, others, now, certificates_in(installed_pem))
+    installed = certificates_in(installed_pem)
+    chain = CertificateChain.of(first, others, now, installed)
+    if chain.fault(now):
+        # An expired cross-certificate is no fault while another path leads to the known root.
+        chain = _path_to_root(first, [*others, *filter(is_root, installed)], now) or chain
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
     return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
@@ -81,18 +85,21 @@ def root_of(ca_pem: str, now: datetime) -> str:
     Args:
         ca_pem: The CA's own certificate, followed by any others.
     """
-    return _root_pem(_build_chain(ca_pem, now))
+    first, *others = x509.load_pem_x509_certificates(ca_pem.encode())
+    return _root_pem(CertificateChain.of(first, others, now))
 
 
 def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now: datetime) -> Finding:
     """Check whether clients can verify the certificates that a service sends for this key.
 
-    A missing issuer above an intermediate is accepted if no root is known, because it is probably the root.
+    Any path to a root will do. A missing issuer above an intermediate is accepted if no root is known, because it is
+    probably the root.
 
     Args:
         sent_pem: The key's certificate, followed by the issuers that the server sends.
     """
-    chain = _build_chain(sent_pem + key.root, now)
+    first, *others = x509.load_pem_x509_certificates((sent_pem + key.root).encode())
+    chain = _path_to_root(first, others, now) or CertificateChain.of(first, others, now)
     check_name = "chain"
     chain_name = f"the chain of {key.label}"
     fix = (
@@ -122,10 +129,10 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
     return warn(check_name, message, fix)
 
 
-def _build_chain(pem: str, now: datetime) -> CertificateChain:
-    """Build the chain of the first certificate in the PEM text from the certificates that follow it."""
-    first, *others = x509.load_pem_x509_certificates(pem.encode())
-    return CertificateChain.of(first, others, now)
+def _path_to_root(first: x509.Certificate, others: list[x509.Certificate], now: datetime) -> CertificateChain | None:
+    """Return the shortest chain without a fault that ends in a root among the others; None if there is none."""
+    chains = (CertificateChain(path, ()) for path in paths_of(first, others) if is_root(path[-1]))
+    return next((chain for chain in chains if not chain.fault(now)), None)
 
 
 def certificates_in(pem: str) -> list[x509.Certificate]:

@@ -46,7 +46,7 @@ class ServiceRenewal:
         if self.integration.product in SERVERS:  # CAs change both, and TLS clients do not mind
             ignored |= {BreakKind.SUBJECT, BreakKind.END}
         if not self._keeps_old_issuers:  # it has one chain, in which each CA has one certificate
-            ignored |= {BreakKind.NAMESAKE, BreakKind.ISSUED}
+            ignored |= {BreakKind.ISSUED}
         return [found for found in self._all_breaks() if found.kind not in ignored]
 
     def kept_issuers(self, given_pem: str) -> list[str]:

@@ -150,6 +150,7 @@ def certificate_finding(
             check_name, f"{certificate_name} is valid only from {certificate.not_before:%Y-%m-%d} to {expiry_date}", fix
         )
     if uncovered_names := [name for name in integration.server_names if not _is_valid_for_name(certificate, name)]:
+        fix = "give only the names that it has with --server-name; for a new certificate, run " + fix
         return bad(check_name, f"{certificate_name} is not valid for {', '.join(uncovered_names)}", fix)
     if certificate.not_after - now < min(_EXPIRY_WARNING_PERIOD, (certificate.not_after - certificate.not_before) / 3):
         return warn(check_name, f"{certificate_name} expires on {expiry_date}", fix)

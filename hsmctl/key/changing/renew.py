@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial, Unreachable, reason
@@ -20,11 +21,12 @@ from hsmctl.cluster.guards import Guards
 from hsmctl.connection import Service
 from hsmctl.key.changing.foreign_certificates import ForeignCertificates
 from hsmctl.key.creating.importing import KeyImportExport
-from hsmctl.key.finding.chain_warnings import renewed_issuer_warnings, replacement_warnings
+from hsmctl.key.finding.chain_warnings import leftover_issuer_notes, renewed_issuer_warnings
+from hsmctl.key.finding.namesake_steps import advise_on_import
 from hsmctl.key.finding.stored_chains import StoredChains
 from hsmctl.key.io.certificates import certified_key, validity_warnings
 from hsmctl.key.io.chains import readable_certificates
-from hsmctl.key.io.continuity import BreakKind, Continuity
+from hsmctl.key.io.continuity import Break, BreakKind, Continuity
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.renewal import RENAME_RECORD, Replacement, choose_replacement
@@ -66,6 +68,15 @@ class Renewal:
         """The certificate to replace, followed by its stored issuers; empty if it is replaced already."""
         old = self.replacement.old
         return [old, *StoredChains(self.objects).issuers([old])] if old else []
+
+
+class Renewed(NamedTuple):
+    """The result of a renewal."""
+
+    chain: tuple[Key, ...]
+    """The new certificate, followed by its issuers."""
+    warnings: list[str]
+    notes: list[str]
 
 
 class CertificateRenewal(Service):
@@ -110,7 +121,7 @@ class CertificateRenewal(Service):
 
     def check(
         self, renewal: Renewal, name: KeyName, file: str, *, chain: bool, seconds: float
-    ) -> tuple[list[str], list[str]]:
+    ) -> tuple[list[Break], list[str]]:
         """Refuse a renewal that would stop applications, or that a hold forbids; return its breaks, and other warnings.
 
         A saved certificate need not be valid any more, or there would be no way back.
@@ -127,7 +138,7 @@ class CertificateRenewal(Service):
             self.use(Guards).check_hold(cluster_id).check()
         return breaks, self.use(ForeignCertificates).check_owner(renewal.replica, renewal.objects, old, name, seconds)
 
-    def _breaks(self, renewal: Renewal, old: Key, *, chain: bool, is_way_back: bool) -> list[str]:
+    def _breaks(self, renewal: Renewal, old: Key, *, chain: bool, is_way_back: bool) -> list[Break]:
         """Compare the token before and after. Raises Conflict if Java would be left without the new issuer."""
         in_file = [bytes(member.template["value"]) for member in renewal.certificate.certificates]
         stored = [key for key in renewal.objects if key.is_certificate]
@@ -146,7 +157,7 @@ class CertificateRenewal(Service):
             why = f"Java and jarsigner need its new issuer {issuer}, which is neither stored nor in the file"
             raise _refusal(old, why, "add the issuer's certificate to the file, and give --chain")
         breaks = continuity.replacement_breaks(old_certificate, new_certificate)
-        return [found.says for found in breaks if not (is_way_back and found.kind is BreakKind.END)]
+        return [found for found in breaks if not (is_way_back and found.kind is BreakKind.END)]
 
     def save(self, old_chain: Sequence[Key]) -> Path:
         """Write a certificate and its issuers to a file in the state folder; raise Unreachable if that fails."""
@@ -159,8 +170,8 @@ class CertificateRenewal(Service):
             raise Unreachable(what, reason(error), "make that folder writable, with free space") from error
         return path
 
-    def run(self, renewal: Renewal, *, chain: bool, seconds: float) -> tuple[tuple[Key, ...], list[str]]:
-        """Store the new certificate and delete the old one; return the new one with its issuers, and warnings.
+    def run(self, renewal: Renewal, *, chain: bool, seconds: float) -> Renewed:
+        """Store the new certificate and delete the old one.
 
         Raises Partial if the key is left with both.
         """
@@ -182,10 +193,18 @@ class CertificateRenewal(Service):
                     what = "the new certificate is stored, but the old one may still be there"
                     raise Partial(what, str(error), "run the same command again") from error
             self.use(CertificateNotes).note_stored(replica, token, deleted=replacement.old)
-        objects = [key for key in dict.fromkeys((*renewal.objects, *stored)) if key not in replacement.strays]
-        warnings = list(replacement_warnings(replacement.old, objects)) if replacement.old else []
-        remaining = [key for key in objects if key != replacement.old]
-        return stored, [*warnings, *renewed_issuer_warnings(stored, remaining, self.clock.now())]
+            return self._result(renewal, stored, KeySearch.for_token(token))
+
+    def _result(self, renewal: Renewal, stored: tuple[Key, ...], search: KeySearch) -> Renewed:
+        now = self.clock.now()
+        old = renewal.replacement.old
+        objects = [key for key in dict.fromkeys((*renewal.objects, *stored)) if key not in renewal.replacement.strays]
+        remaining = [key for key in objects if key != old]
+        warnings = list(renewed_issuer_warnings(stored, remaining, now))
+        if old is None:
+            return Renewed(stored, warnings, [])
+        advice = advise_on_import(stored[0], remaining, search.has_key_for, now, replaced=old, before=renewal.objects)
+        return Renewed(stored, [*advice.warnings, *warnings], list(leftover_issuer_notes(old, objects, advice.surplus)))
 
     def _delete(self, replica: Replica, token: Token, certificate: Key) -> None:
         """Delete a certificate unless a colleague has done so, and read that back."""

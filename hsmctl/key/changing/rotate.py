@@ -65,6 +65,7 @@ from hsmctl.key.rules.cli_key_words import generate_words
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
 from hsmctl.key.rules.labels import future_keys, public_label_like
 from hsmctl.key.rules.lost_uses import reads_stored_data
+from hsmctl.key.rules.new_key_uses import abilities
 from hsmctl.key.rules.rights import restrictions_of
 from hsmctl.key.rules.rotation_checks import (
     SAME_USERS,
@@ -466,7 +467,7 @@ class KeyRotation(Service):
             self._check_claim(step, results)
         except Conflict as error:  # the step has changed something, so it must not count as refused
             raise Partial(error.what, error.why, error.hint) from error
-        return {"made": uri_of(new_identities(spec)[0])}
+        return _creation_results(spec, created.keys)
 
     def _results_if_created(self, step: Step, results: StepResults) -> StepResults | None:
         """Return the results of an interrupted creation if the key exists, or else None.
@@ -478,11 +479,12 @@ class KeyRotation(Service):
             namesakes = token.objects.find({"id": spec.key_id})
             created = [key for key in namesakes if key.identity in new_identities(spec)]
             # Programs can have used the key since the operation was interrupted, so it is never deleted here.
-            if len(restrict_to_spec(token, created, spec, delete=False)) < len(new_identities(spec)):
+            restricted = restrict_to_spec(token, created, spec, delete=False)
+            if len(restricted) < len(new_identities(spec)):
                 return None
         self._check_claim(step, results)
         self.journal.append("key-generated", {"label": spec.label, "seen_on": [replica.name]})
-        return {"made": uri_of(new_identities(spec)[0])}
+        return _creation_results(spec, restricted)
 
     def _rename(self, step: Step, results: StepResults) -> Wait[StepResults]:
         """Plan and run the renaming of the new key, whose fingerprint and reference were unknown until now."""
@@ -539,6 +541,12 @@ class KeyRotation(Service):
         if renamed.object_class is ObjectClass.PUBLIC:
             return {}
         return {"made": uri_of(renamed)}
+
+
+def _creation_results(spec: KeySpec, created: Iterable[Key]) -> StepResults:
+    """Return the name of a new key, and what its secret or private half can do."""
+    key = min(created, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
+    return {"made": uri_of(new_identities(spec)[0]), "uses": abilities(key.identity.object_class, key.attributes)}
 
 
 def _add_label_claim(step: Step, label: bytes, allowed_ids: Iterable[bytes]) -> Step:

@@ -31,6 +31,7 @@ from hsmctl.key.commands.file_output import out_option, write_or_return, written
 from hsmctl.key.commands.import_export import (
     check_change_allowed,
     imported_view,
+    note_key_changes,
     passphrase_option,
     passphrase_reader,
     show_imported,
@@ -42,6 +43,7 @@ from hsmctl.key.creating.if_missing import ExistingKeys, check_no_duplicate
 from hsmctl.key.creating.importing import KeyImportExport
 from hsmctl.key.finding.chain_warnings import with_way_back
 from hsmctl.key.io.certificates import is_signed_with_eddsa, validity_warnings
+from hsmctl.key.io.continuity import BreakKind
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.issuing import LONGEST_PATH
@@ -73,6 +75,8 @@ class TokenCertificateRow:
     has_private: bool
     """Whether the token holds its private key."""
     sha256: str
+    self_signed: bool
+    """False also if a CA has signed it with another key under its own name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -293,6 +297,8 @@ def import_certificate(
     if key_name and not key_id:
         _advise_id(session, replicas[0], key_name, stored)
     is_new = session.out.changed is not False
+    if is_new:
+        note_key_changes(session, choice, [stored])
     warnings = (
         *validity_warnings(certificate, connection.clock.now()),
         *connection.use(KeyCertificates).chain_warnings(
@@ -353,12 +359,17 @@ def _renew(
             options["--label"] = text(renewal.replacement.identity.label)
         way_back = renewal_command(name_for_renewal(renewal.key), str(service.save(old_chain)), options)
         session.out.say(f"saved the old certificate {old_chain[0].title}; to go back: " + way_back)
-        warnings += with_way_back(breaks, way_back)
+        # CAs often change a subject or shorten a lifetime, which is no reason to go back.
+        ordinary = [found for found in breaks if found.kind in (BreakKind.SUBJECT, BreakKind.END)]
+        warnings += (found.says for found in ordinary)
+        warnings += with_way_back([found.says for found in breaks if found not in ordinary], way_back)
     try:
-        (stored, *issuers), later_warnings = service.run(renewal, chain=chain, seconds=choice.seconds)
+        (stored, *issuers), later_warnings, notes = service.run(renewal, chain=chain, seconds=choice.seconds)
     except KeyboardInterrupt:
         session.out.say("the key may now have both certificates; to finish, run the same command again")
         raise
+    for note in notes:
+        session.out.say("note: " + note)
     for stray in renewal.replacement.strays:
         session.out.say(f"note: deleted {stray.title}, which was the new certificate under another label")
     if old_chain:
@@ -472,6 +483,7 @@ def list_certificates(session: Session, choice: TokenChoice) -> int:
             label=text(certificate.key.identity.label),
             key_id=certificate.key.identity.key_id,
             has_private=certificate.has_private,
+            self_signed=certificate.is_self_signed,
             expired=certificate.facts.has_expired(now),
             **{name: getattr(certificate.facts, name) for name in _FACTS},
         )
@@ -516,7 +528,7 @@ def _authority_cell(row: TokenCertificateRow) -> str:
 
 
 def _issuer_cell(row: TokenCertificateRow) -> str:
-    if row.issuer == row.subject:
+    if row.self_signed:
         return "self-signed"
     return short_label(row.issuer)
 

@@ -18,9 +18,9 @@ from hsmctl.cli.view import Page, View
 from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import SECRET_PATH, parse_hex, write_pieces
-from hsmctl.key.commands.generate import coverage_lines, creation_exit_code, parse_id, parse_purpose
+from hsmctl.key.commands.generate import PURPOSE_HELP, coverage_lines, creation_exit_code, parse_id, parse_purpose
 from hsmctl.key.commands.import_export import check_change_allowed
-from hsmctl.key.commands.key_table import KeyRow, key_row, key_table
+from hsmctl.key.commands.key_table import KeyRow, ability_lines, key_row, key_table
 from hsmctl.key.commands.token_options import (
     TokenChoice,
     allow_duplicate_option,
@@ -33,6 +33,7 @@ from hsmctl.key.creating.generate import NewKeys
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.algorithm_options import only_for
 from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.algorithms import HASHES
 from hsmctl.token.rules.key import KeyKind
@@ -115,7 +116,7 @@ class _NewKeyOptions:
     "purpose",
     cls=Rare,
     type=click.Choice(list(PURPOSE_WORDS)),
-    help="Purpose of the new key; it permits nothing else.",
+    help=PURPOSE_HELP,
 )
 @if_missing_option
 @allow_duplicate_option
@@ -225,7 +226,8 @@ def _derive_key(
         missing_on=created.missing_on,
         coverage=created.coverage,
     )
-    return session.show(DERIVED, document, code=creation_exit_code(created))
+    warnings = tuple(two_way_warnings(new.purpose, new_key, None))
+    return session.show(DERIVED, document, warnings=warnings, code=creation_exit_code(created))
 
 
 def _bits_to_bytes(bits: int) -> int:
@@ -241,6 +243,7 @@ def _derived_lines(derived: KeyDerived, page: Page) -> Iterator[str]:
         return
     yield from key_table([derived.made], page)
     yield ""
+    yield from ability_lines([derived.made])
     yield f"{Mark.REPORTED.glyph} seen on {', '.join(derived.seen_on)}; {derived.algorithm} with {derived.key}"
     yield from coverage_lines(derived.missing_on, derived.coverage)
 

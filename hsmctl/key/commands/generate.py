@@ -22,10 +22,11 @@ from hsmctl.key.cloudhsm_limits import CloudHsmLimits
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
 from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_output import parse_hex
-from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, ability_lines, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, client_option
 from hsmctl.key.creating.generate import CreatedKeys, NewKeys
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.sync.replicas.key_coverage import KeyPresence
 from hsmctl.token.rules.key import SIZES, Key, KeyKind, KeySpec, ObjectClass, check_spec
 from hsmctl.token.rules.key_purpose import (
@@ -38,6 +39,8 @@ from hsmctl.token.rules.key_purpose import (
     with_secret_defaults,
 )
 from hsmctl.token.rules.replica import Replica
+
+PURPOSE_HELP = "Purpose of the key. A secret key gets both directions, such as encrypt and decrypt."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +78,7 @@ class KeyMade:
     "--for",
     "purpose",
     type=click.Choice(list(PURPOSE_WORDS)),
-    help="Purpose of the key; it permits nothing else. Default: depends on the type.",
+    help=f"{PURPOSE_HELP} Default: depends on the type.",
 )
 @click.option(
     "--attr",
@@ -154,8 +157,11 @@ def generate_key(
         # The key to share is the secret key, or the private key of a pair: False sorts before True.
         key = min(created.keys, key=lambda half: half.identity.object_class is ObjectClass.PUBLIC)
         document = replace(created_document(created), sharing=grant_access(choice, key, access))
-    warnings = attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys)
-    code = session.show(MADE, document, warnings=tuple(warnings), code=creation_exit_code(created))
+    warnings = (
+        *attribute_warnings(with_secret_defaults(requested, extractable=extractable), created.keys),
+        *two_way_warnings(purpose, key, requested),
+    )
+    code = session.show(MADE, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code
 
@@ -242,7 +248,14 @@ def created_lines(document: KeyMade, page: Page) -> list[str]:
     """Return the table of the new objects, and the lines that say where they are present."""
     present = f"{Mark.REPORTED.glyph} Present on {', '.join(document.seen_on)}"
     coverage = coverage_lines(document.missing_on, document.coverage)
-    return [*key_table(document.keys, page), "", present, *coverage, *sharing_lines(document.sharing)]
+    return [
+        *key_table(document.keys, page),
+        "",
+        *ability_lines(document.keys),
+        present,
+        *coverage,
+        *sharing_lines(document.sharing),
+    ]
 
 
 def coverage_lines(missing_on: tuple[str, ...], coverage: KeyPresence | None) -> list[str]:

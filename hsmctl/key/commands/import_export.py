@@ -23,18 +23,20 @@ from hsmctl.cli.parameters import Completed, Rare, if_missing_option
 from hsmctl.cli.session import Session
 from hsmctl.cli.verb import verb, was_typed
 from hsmctl.cli.view import Page, View
+from hsmctl.cluster.io.seen_certificates import are_cross_certificates
 from hsmctl.key.commands.access_options import check_access, grant_access, sharing_lines, with_access_options
 from hsmctl.key.commands.creation_outcome import creates_key, report_existing
 from hsmctl.key.commands.file_input import read_all
 from hsmctl.key.commands.file_output import out_option, write_file, write_or_return, written_view
 from hsmctl.key.commands.generate import (
+    PURPOSE_HELP,
     coverage_lines,
     creation_exit_code,
     parse_id,
     parse_purpose,
     suggest_after_creation,
 )
-from hsmctl.key.commands.key_table import KeyRow, KeySharing, key_row, key_table
+from hsmctl.key.commands.key_table import KeyRow, KeySharing, ability_lines, key_row, key_table
 from hsmctl.key.commands.token_options import TokenChoice, break_glass_option, with_token_options
 from hsmctl.key.commands.unused_options import warn_if_typed
 from hsmctl.key.creating.generate import NewKeys
@@ -44,6 +46,7 @@ from hsmctl.key.io.certificates import validity_warnings
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.rules.import_templates import ImportOptions
 from hsmctl.key.rules.key_access import KeyAccess
+from hsmctl.key.rules.new_key_uses import two_way_warnings
 from hsmctl.key.rules.renewal import RENAME_RECORD, doubled_id_warnings
 from hsmctl.key.using.certificates import KeyCertificates
 from hsmctl.key.using.exporting import KeyExport
@@ -111,6 +114,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
             label=label.encode(errors="surrogateescape"),
             key_id=parse_id(key_id),
             purpose=parse_purpose(purpose),
+            purpose_word=purpose,
             attributes=parse_attributes(attribute_settings),
             extractable=extractable,
             allow_duplicate=allow_duplicate,
@@ -136,9 +140,7 @@ def with_import_options(function: Callable[..., int]) -> Callable[..., int]:
             metavar="NAME=BOOL",
             help="Set an attribute. Can be repeated.",
         ),
-        click.option(
-            "--for", "purpose", type=click.Choice(purposes), help="Purpose of the key; it permits nothing else."
-        ),
+        click.option("--for", "purpose", type=click.Choice(purposes), help=PURPOSE_HELP),
         click.option("--id", "key_id", cls=Rare, metavar="HEX", help="Id of the new key (CKA_ID). Default: random."),
         click.option("--label", required=True, help="Label of the new key (CKA_LABEL)."),
     ):
@@ -220,6 +222,8 @@ def import_key(
     key, *certificates = objects
     _warn_about_copies(session, imported)
     chain = [part for part in objects if part.is_certificate]
+    if is_new:
+        note_key_changes(session, choice, chain)
     warnings = (
         *validity_warnings(imported, session.connection.clock.now()),
         *use(KeyCertificates).chain_warnings(choice.single_token(), chain, is_new=is_new, seconds=choice.seconds),
@@ -369,16 +373,28 @@ def show_imported(
     if wanted:
         document = replace(document, sharing=grant_access(choice, key, wanted.access))
         requested = with_secret_defaults(wanted.attributes or {}, extractable=wanted.extractable)
+        warnings = (*warnings, *two_way_warnings(wanted.purpose_word, key, wanted.attributes or {}))
     warnings = (*warnings, *attribute_warnings(requested, [key]))
     own_certificate = next((part for part in (key, *certificates) if part.is_certificate), None)
     if own_certificate and (key_id := own_certificate.identity.key_id):
-        with_id = [part for part in created.namesakes if part.identity.key_id == key_id]
+        with_id = [
+            part
+            for part in created.namesakes
+            if part.identity.key_id == key_id and not are_cross_certificates(part.der, own_certificate.der)
+        ]
         if sum(part.is_certificate for part in with_id) > 1:
             renames = list(session.connection.journal.summary().records_of(RENAME_RECORD))
             warnings += tuple(doubled_id_warnings(own_certificate, with_id, renames, *typed_file(session)))
     code = session.show(view, document, warnings=warnings, code=creation_exit_code(created))
     suggest_after_creation(choice, replicas[0], created)
     return code
+
+
+def note_key_changes(session: Session, choice: TokenChoice, chain: Sequence[Key]) -> None:
+    """Say how to retire the certificates that have the subject of the first in a new chain, and other keys."""
+    for certificate in chain[:1]:
+        for note in session.connection.use(KeyCertificates).key_change_notes(choice.single_token()[0], certificate):
+            session.out.say("note: " + note)
 
 
 def typed_file(session: Session) -> tuple[str, dict[str, OptionValue]]:
@@ -410,10 +426,12 @@ def _warn_about_copies(session: Session, imported: Imported) -> None:
 
 def imported_lines(imported: ImportedKey, page: Page) -> list[str]:
     """Return the table of the new objects, and where they are present."""
-    present = f"{Mark.REPORTED.glyph} Present on {', '.join(imported.seen_on)}; imported: {imported.source}"
+    source = imported.source or "a certificate without a subject"
+    present = f"{Mark.REPORTED.glyph} Present on {', '.join(imported.seen_on)}; imported: {source}"
     return [
         *key_table([imported.key, *imported.certificates], page),
         "",
+        *ability_lines([imported.key]),
         present,
         *coverage_lines(imported.missing_on, imported.coverage),
         *sharing_lines(imported.sharing),

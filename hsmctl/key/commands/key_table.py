@@ -17,7 +17,9 @@ from hsmctl.cli.table import Column, table
 from hsmctl.cli.view import Page
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import FULL
+from hsmctl.key.rules.new_key_uses import abilities
 from hsmctl.token.rules.key import Key, text
+from hsmctl.token.rules.key_purpose import HALVES
 from hsmctl.token.rules.pkcs11_uri import fingerprints_for_uris, uri_of
 
 
@@ -180,6 +182,17 @@ def key_table(
         Column(title="ATTRIBUTES", cell=lambda row: " ".join(row.attributes), wide=True),
     )
     return table(columns, keys, wide=page.wide, width=page.width)
+
+
+def ability_lines(keys: Sequence[KeyRow]) -> list[str]:
+    """Return a line with the uses of a new key or of both halves of a pair; none for a certificate."""
+    sentences = [
+        f"The {HALVES[object_class]} key {abilities(object_class, row.attributes)}."
+        for object_class in HALVES
+        for row in keys
+        if row.object_class == object_class
+    ]
+    return [" ".join(sentences)] if sentences else []
 
 
 def fingerprint_cell(row: KeyRow) -> str:

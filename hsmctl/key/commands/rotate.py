@@ -60,7 +60,7 @@ def rotate_key(
     The old key is kept for data that it still has to decrypt. If you disable it, `key enable` restores its uses.
     """
     if (label is None) == (rename_old is None):
-        why = "give --label or --rename-old, but not both"
+        why = "give --label or --rename-old" if label is None else "give --label or --rename-old, but not both"
         raise UsageError(
             "cannot name the new key",
             why,

@@ -321,7 +321,12 @@ def read_back(
     try:
         holders = KeySearch.for_token(token).find_labels(key.identity.label for key in created)
     except (DeviceError, Unreachable) as error:
-        _logger.warning("not checked that only the new key has the label %s: %s", created[0].identity, error)
+        _logger.warning(
+            "not checked that only the new key has the label %s: %s",
+            created[0].identity,
+            error,
+            extra={"is_note": True},
+        )
         return []
     if earlier is None:
         return holders
@@ -410,7 +415,7 @@ def warn_of_unchecked(checks: Sequence[Precondition]) -> None:
     """Log a warning for each precondition whose result is unknown; for callers that show no plan."""
     for check in checks:
         if check.unknown:
-            _logger.warning("not checked that %s: %s", check.what, check.why)
+            _logger.warning("not checked that %s: %s", check.what, check.why, extra={"is_note": True})
 
 
 def keys_with_labels(session: CliSession, labels: Collection[bytes]) -> Sequence[ReportedKey]:

@@ -320,7 +320,13 @@ def _wrap_key(token: Token, by: Key, key: Key, mechanism: Mechanism) -> bytes:
         # Every key needs a new IV; for GCM with the caller's IV, 96 random bits (NIST SP 800-38D, 8.2.2).
         token_mechanism = replace(token_mechanism, iv=new_iv("aes-gcm")[:GCM_IV_BYTES])
     with explain_missing_trust(by, key), explain_refused_use(token, "wrap", by, token_mechanism):
-        return wrapped_file(token_mechanism, token.uses.wrap(by, key, token_mechanism))
+        try:
+            return wrapped_file(token_mechanism, token.uses.wrap(by, key, token_mechanism))
+        except DeviceError as error:
+            if error.ckr != "CKR_KEY_UNEXTRACTABLE":
+                raise
+            why = f"it is not extractable, and that cannot be changed ({error.ckr})"
+            raise DeviceError(f"cannot wrap {key.title}", why, error.hint, ckr=error.ckr) from error
 
 
 def _warn_about_zeros(token: Token, key: Key, mechanism: Mechanism) -> None:

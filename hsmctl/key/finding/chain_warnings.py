@@ -52,9 +52,9 @@ def deletion_warnings(selected: Sequence[Key], objects: Sequence[Key], now: date
     yield from _unused_issuer_warnings(retired, deleted, awaiting_renewal, objects, chains)
 
 
-def replacement_warnings(old: Key, objects: Sequence[Key]) -> Iterator[str]:
-    """Yield the issuers that nothing needs any more, now that a certificate is replaced."""
-    return _unused_issuer_warnings([old], {old}, set(), objects, StoredChains(objects))
+def leftover_issuer_notes(old: Key, objects: Sequence[Key], advised: Sequence[Key]) -> Iterator[str]:
+    """Name the issuers that nothing needs now that a certificate is replaced, unless their deletion is `advised`."""
+    return _unused_issuer_warnings([old], {old, *advised}, set(), objects, StoredChains(objects))
 
 
 def added_chain_warnings(chain: Sequence[Key], objects: Sequence[Key], now: datetime) -> list[str]:

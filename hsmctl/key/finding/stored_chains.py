@@ -78,20 +78,23 @@ class StoredChains:
         return not any(is_issued_by(parsed, candidate) for candidate in (parsed, *namesakes))
 
     def renewed_by(self, issuer: Key, now: datetime) -> list[Key]:
-        """Return the certificates that the same CA has from the same issuer, which `issuer` continues and outlasts."""
+        """Return the certificates that a CA's certificate renews, and under which it breaks nothing."""
         new = self._parsed.get(issuer)
-        if new is None or new.not_valid_before_utc > now:
+        if new is None:
             return []
-        from hsmctl.key.io.continuity import authority_breaks  # loads cryptography
+        from hsmctl.cluster.io.seen_certificates import is_renewal  # loads cryptography
+        from hsmctl.key.io.continuity import authority_breaks
 
         return [
             other
             for other in self._by_subject[subject_of(new)]
-            if self._is_same_ca(other, issuer)
-            and self._issuer_names[other] == self._issuer_names[issuer]
-            and self._parsed[other].not_valid_after_utc < new.not_valid_after_utc
+            if is_renewal(issuer.der, other.der, now)
             and not any(authority_breaks(self._parsed[other], new, list(self._parsed.values())))
         ]
+
+    def stored_as(self, certificates: Collection[x509.Certificate]) -> list[Key]:
+        """Return the objects that hold these certificates."""
+        return [key for key, parsed in self._parsed.items() if parsed in certificates]
 
     def is_older(self, certificate: Key, other: Key) -> bool:
         """Return whether the other certificate succeeds this one, or this one cannot be parsed."""

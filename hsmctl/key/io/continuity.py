@@ -43,8 +43,6 @@ class BreakKind(Enum):
     NAMES = auto()
     PURPOSE = auto()
     END = auto()
-    NAMESAKE = auto()
-    """Two CAs have one name and different keys."""
 
 
 class Break(NamedTuple):
@@ -114,15 +112,6 @@ class Continuity:
                 continue  # a cross-certificate often permits less than the root, which clients keep
             differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
             yield from min(differences, key=len, default=())  # it is enough to continue one of them
-        known = _ambiguous_authorities(old, self.before) if old else []
-        for ca in _ambiguous_authorities(new, self.after):
-            if not any(_is_same_ca(ca, other) for other in known):
-                known.append(ca)
-                yield Break(
-                    BreakKind.NAMESAKE,
-                    f"two stored CAs have the name {_name(ca)} and different keys; Java picks an issuer by its name, "
-                    "so jarsigner can get the wrong chain for a key of either",
-                )
 
     def chain_breaks(self, old: x509.Certificate, start: x509.Certificate) -> Iterator[Break]:
         """Yield a break if the chain from `start` does not lead where that of `old` did.
@@ -144,12 +133,20 @@ class Continuity:
         old_paths = self._working_paths(old_chain.path[0], self.before)
         if old_roots := [path[-1] for path in old_paths if is_root(path[-1])]:
             lost = (root for root in old_roots if not any(_stands_for(other, root) for other in new_roots))
-            return next(map(_name, lost), "")
+            return next(map(_name, lost), "") or self._lost_cross_issuer(old_paths, working)
         top = old_chain.path[-1]
         if self._fault(old_chain.path):  # clients refuse it already, so any root is a gain
             return "" if new_roots or old_chain.missing_issuer else _name(top)
         # CAs hand out chains without their root, so its name stands in for it.
         return "" if any(issuer_of(path[-1]) == issuer_of(top) for path in working) else old_chain.missing_issuer
+
+    def _lost_cross_issuer(self, old_paths: Sequence[_Path], new_paths: Sequence[_Path]) -> str:
+        """Return the name of a CA that is not at hand, and has certified one in the old chain but none in the new."""
+        known_names = set(map(subject_of, self.before))
+        old_issuers = (issuer_of(path[-1]) for path in old_paths)
+        new_issuers = {issuer_of(path[-1]) for path in new_paths}
+        lost = (name for name in old_issuers if name not in known_names and name not in new_issuers)
+        return next((printable(name.rfc4514_string()) for name in lost), "")
 
     def _end(self, start: x509.Certificate) -> str:
         """Say where the new chain ends."""
@@ -158,6 +155,8 @@ class Continuity:
             return fault
         if chain.missing_issuer:
             return f"the issuer {chain.missing_issuer} is missing"
+        if any(_stands_for(chain.path[-1], root) for root in filter(is_root, self.before)):
+            return f"it leads only to {_name(chain.path[-1])}"
         return f"it leads to another root, {_name(chain.path[-1])}"
 
     def _working_paths(self, first: x509.Certificate, pool: _Certificates) -> list[_Path]:
@@ -190,7 +189,7 @@ def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certi
         victims += f", such as {join_first_names(sorted(set(map(_name, issued))), 3)},"
     if why := _identity_change(old, new, issued):
         yield Break(BreakKind.ISSUED, f"{victims} will not verify under its new certificate: {why}")
-    elif why := _likely_change(old, new):
+    elif why := _likely_change(old, new, issued):
         yield Break(BreakKind.ISSUED, f"{victims} may not verify under its new certificate: {why}")
 
 
@@ -237,11 +236,14 @@ def _identity_change(old: x509.Certificate, new: x509.Certificate, issued: _Cert
     return next((f"it has another {field}, by which they name their issuer" for field in mismatches if field), "")
 
 
-def _likely_change(old: x509.Certificate, new: x509.Certificate) -> str:
+def _likely_change(old: x509.Certificate, new: x509.Certificate, issued: _Certificates) -> str:
     """Return a change that breaks some certificates, though the CA need not have issued any such."""
     # A root shows in its own certificate how it names itself in the others.
     if is_root(old) and (field := identifier_mismatch(old, new)):
         return f"it has another {field}, by which this CA names itself"
+    # Where its CA has no key identifier, OpenSSL names it by its serial number. The `issued` ones would show that.
+    if not (issued or extension(old, x509.SubjectKeyIdentifier)) and old.serial_number != new.serial_number:
+        return "the old one has no key identifier, so certificates can name it by its serial number, which has changed"
     old_levels = _path_length(old)
     levels = _path_length(new)
     if levels is not None and (old_levels is None or levels < old_levels):
@@ -269,22 +271,6 @@ def _lost_usage(old: x509.Certificate, new: x509.Certificate, name: str) -> str:
     return f"its key usage lacks {name}" if is_lost else ""
 
 
-def _ambiguous_authorities(first: x509.Certificate, pool: _Certificates) -> list[x509.Certificate]:
-    """Return the CAs in a certificate's chains whose name a CA with another key has too."""
-    members = dict.fromkeys(path[-1] for path in paths_of(first, pool))
-    authorities = list(filter(is_authority, pool))
-    return [
-        member
-        for member in filter(is_authority, members)
-        if any(
-            subject_of(other) == subject_of(member)
-            and not has_same_key(other, member)
-            and (acts_as_ca(member, pool) or acts_as_ca(other, pool))
-            for other in authorities
-        )
-    ]
-
-
 def acts_as_ca(certificate: x509.Certificate, known: _Certificates) -> bool:
     """Return whether a certificate is that of a CA.
 
@@ -305,16 +291,13 @@ def _issued_by(ca: x509.Certificate, known: _Certificates) -> list[x509.Certific
 
 
 def _stands_for(root: x509.Certificate, old_root: x509.Certificate) -> bool:
-    return _is_same_ca(root, old_root) and not _has_other_identifier(old_root, root)
+    is_same_ca = subject_of(root) == subject_of(old_root) and has_same_key(root, old_root)
+    return is_same_ca and not _has_other_identifier(old_root, root)
 
 
 def _has_other_identifier(old: x509.Certificate, new: x509.Certificate) -> bool:
     """Return whether both have a key identifier, and not the same. Verifiers do not compare a missing one."""
     return len({extension(certificate, x509.SubjectKeyIdentifier) for certificate in (old, new)} - {None}) > 1
-
-
-def _is_same_ca(first: x509.Certificate, second: x509.Certificate) -> bool:
-    return subject_of(first) == subject_of(second) and has_same_key(first, second)
 
 
 def _path_length(ca: x509.Certificate) -> int | None:

@@ -22,6 +22,7 @@ from hsmctl.base.command import OptionAdvice
 from hsmctl.change.rules.inputs import Inputs
 from hsmctl.change.rules.plan import Effect, Step
 from hsmctl.key.rules.key_access import OWNER_ONLY, KeyAccess
+from hsmctl.key.rules.new_key_uses import abilities
 from hsmctl.token.rules.key import PAIRED, Identity, Key, KeyKind, KeySpec, ObjectClass, text
 from hsmctl.token.rules.key_purpose import POSSIBLE_USES, USES
 from hsmctl.token.rules.key_record import key_inputs
@@ -345,6 +346,7 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
     if spec.public_label:
         labels += f" and its public key {text(spec.public_label)}"
     says = f"create {old.algorithm} {labels}, with the uses of {old.title}"
+    ability = f"; it {abilities(old.identity.object_class, old.attributes)}"
     key_fields = _NewKeyInputs(
         kind=spec.kind,
         size=spec.size,
@@ -355,8 +357,8 @@ def create_step(spec: KeySpec, old: Key, token: Mapping[str, str], access: KeyAc
         public_label=spec.public_label.hex() or None,
     )
     if not access.has_quorum:
-        return Step(action=KeyAction.MAKE_KEY, says=says, inputs={**key_fields.stored(), **token})
-    says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum})"
+        return Step(action=KeyAction.MAKE_KEY, says=says + ability, inputs={**key_fields.stored(), **token})
+    says += f" and its quorum (use {access.use_quorum}, manage {access.manage_quorum}){ability}"
     quorum = _QuorumInputs(
         shared_with=access.users, use_quorum=str(access.use_quorum), manage_quorum=str(access.manage_quorum)
     )

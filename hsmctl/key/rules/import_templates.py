@@ -45,6 +45,8 @@ class ImportOptions:
     key_id: bytes
     purpose: Purpose | None = None
     """The value of --for, which selects the uses; None for the default of the key's type."""
+    purpose_word: str | None = None
+    """That value as it was typed, such as `encrypt` for the purpose `data`."""
     attributes: Mapping[str, bool] | None = None
     """The values of --attr by name, such as `sign` or `public.verify`; None if there are none."""
     extractable: bool = False

@@ -20,6 +20,7 @@ from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.io.seen_certificates import summarize_der_certificate
 from hsmctl.connection import Service
 from hsmctl.key.finding.chain_warnings import added_chain_warnings, renewed_issuer_warnings
+from hsmctl.key.finding.namesake_steps import advise_on_import
 from hsmctl.key.finding.public_keys import (
     known_public_key,
     own_public_key,
@@ -38,8 +39,8 @@ from hsmctl.key.io.certificates import (
 from hsmctl.key.io.chains import chain_of, is_newer, is_self_signed
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.self_signing import SelfSigned, self_signed_certificate, signing_request
-from hsmctl.state.rules.certificate_list import successor_with_same_id
-from hsmctl.state.rules.shared_ids import shared_id_fix, shared_id_risk
+from hsmctl.state.rules.certificate_steps import retirement_steps, shared_id_fix, shared_id_risk
+from hsmctl.state.rules.succession import may_be_key_change, renews, successor_with_same_id
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.key_search import KeySearch
 from hsmctl.token.rules.key import Key, ObjectClass
@@ -67,6 +68,7 @@ class StoredCertificate:
     has_private: bool
     """Whether the token holds the certificate's private key. The public key decides; if the token does not show that of
     a private key, an equal id does."""
+    is_self_signed: bool = False
     is_dismissed: bool = False
 
 
@@ -335,9 +337,27 @@ class KeyCertificates(Service):
             stored = [key for key in search.keys if any(key.der == member.der for member in imported)]
             now = self.clock.now()
             breaks = added_chain_warnings(imported, search.keys, now) if is_new else []
+            if is_new:
+                breaks += advise_on_import(imported[0], search.keys, search.has_key_for, now).warnings
             return [*breaks, *renewed_issuer_warnings(stored, search.keys, now)]
 
         return self.connection.token_opener.read(replicas, seconds, read)
+
+    def key_change_notes(self, replica: Replica, imported: Key) -> Iterator[str]:
+        """Name the certificates of other keys that `status` will still report beside an imported one."""
+        new = summarize_der_certificate(imported.der, imported.title)
+        if new is None or not replica.known_cluster_id:
+            return
+        now = self.clock.now()
+        known = {stored.sha256: stored for stored in self.use(CertificateNotes).stored(replica.known_cluster_id)}
+        for old in known.values():
+            is_renewed = any(renews(other, old, now) for other in known.values())
+            if may_be_key_change(new, old, now) and old.not_after > now and not (old.is_dismissed or is_renewed):
+                yield (
+                    f"{printable(old.name)} has the same subject, but another key, so status still warns before it "
+                    f"expires on {old.not_after:%Y-%m-%d}; if that key is no longer used, "
+                    + retirement_steps(old, replica.known_cluster_id)
+                )
 
     def _validity_rank(self, certificate: Imported) -> tuple[bool, str]:
         """Return the sort key of a certificate: whether its validity has started, then its expiry."""
@@ -390,7 +410,7 @@ def shared_id_warnings(stored: Sequence[StoredCertificate], now: datetime) -> It
             certificates.append(replace(seen, is_dismissed=certificate.is_dismissed))
     for old in certificates:
         if not old.is_dismissed and (successor := successor_with_same_id(old, certificates, now)):
-            fix = shared_id_fix(old, successor, SAME_CLUSTER)
+            fix = shared_id_fix(old, successor, SAME_CLUSTER, now)
             yield f"the old certificate {printable(old.name)} {shared_id_risk(successor)}; " + str(fix)
 
 
@@ -407,7 +427,13 @@ def _read_certificate(
     # Empty bytes mean that the private key's public key is unknown; the equal id then suffices.
     has_private = any(known_public_key(token, private) in (b"", public) for private in same_id)
     has_private = has_private or token_fingerprint(public) in private_fingerprints()
-    return StoredCertificate(key=key, facts=facts, has_private=has_private, is_dismissed=facts.sha256 in dismissed)
+    return StoredCertificate(
+        key=key,
+        facts=facts,
+        has_private=has_private,
+        is_self_signed=is_self_signed(key.der),
+        is_dismissed=facts.sha256 in dismissed,
+    )
 
 
 def _private_fingerprints(token: Token) -> set[bytes]:

@@ -6,7 +6,8 @@ the cluster. The kinds are the trust anchors for mutual TLS, the hosts' client c
 metrics use the resulting list, so they agree.
 
 Not every expiry matters. After a renewal the old certificate often stays in the HSM; it is then *superseded* and raises
-no alarm, unless it still has its successor's id. An operator can also *dismiss* a certificate.
+no alarm, unless it still has its successor's id. `succession.py` says what a renewal is. An operator can also
+*dismiss* a certificate.
 """
 
 from __future__ import annotations
@@ -18,10 +19,9 @@ from enum import StrEnum
 
 from hsmctl.base.text_format import printable
 from hsmctl.state.rules.certificates import CertificateKind, CertificateReading, SeenCertificate
+from hsmctl.state.rules.succession import has_issued, may_be_key_change, renews, successor_with_same_id
 
 EXPIRES_SOON = timedelta(days=30)
-_FINGERPRINT_DIGITS = 12
-"""Digits of a certificate's SHA-256 that name it in a command."""
 
 
 class CertificateStanding(StrEnum):
@@ -56,6 +56,8 @@ class ListedCertificate:
     """When it was last read; None for those that AWS reports with the cluster, which are always current."""
     shares_id_with: SeenCertificate | None = None
     """The successor of a stored certificate, if programs can take this one for it."""
+    later_of_other_key: SeenCertificate | None = None
+    """A later stored certificate with the same subject, which may or may not have taken this one's place."""
 
     @property
     def about(self) -> str:
@@ -86,11 +88,6 @@ class ListedCertificate:
                 return f"the certificate of the integration {self.name} on {self.host} ({self.subject})"
 
     @property
-    def short_fingerprint(self) -> str:
-        """The start of its SHA-256, which tells it from a key or another certificate with the same label."""
-        return f"sha256:{self.sha256[:_FINGERPRINT_DIGITS]}"
-
-    @property
     def is_in_use(self) -> bool:
         """Return whether its expiry matters."""
         return self.standing not in (CertificateStanding.SUPERSEDED, CertificateStanding.DISMISSED)
@@ -100,6 +97,11 @@ class ListedCertificate:
         """Return whether it raises an alarm."""
         is_due = self.standing in (CertificateStanding.EXPIRING, CertificateStanding.EXPIRED)
         return is_due or self.shares_id_with is not None
+
+    @property
+    def may_be_dismissed(self) -> bool:
+        """Return whether it raises an alarm, or will after a change of key."""
+        return self.needs_renewal or (self.is_in_use and self.later_of_other_key is not None)
 
 
 def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SOON) -> CertificateStanding:
@@ -112,7 +114,7 @@ def standing_at(now: datetime, expires: datetime, notice: timedelta = EXPIRES_SO
 
 
 def renewal_notice(not_before: datetime, not_after: datetime) -> timedelta:
-    """Return how long before its expiry a server's certificate is reported.
+    """Return how long before its expiry a certificate is reported.
 
     That is a third of its lifetime, and at most 30 days. Short-lived certificates are renewed after two thirds, so one
     for 6 days is reported only in its last 2.
@@ -145,7 +147,8 @@ def _list_entry(reading: CertificateReading, copies: Sequence[SeenCertificate], 
     """Build the entry for one certificate from its copies, such as one for each SDK component of a host."""
     certificate = copies[0]
     parts = tuple(dict.fromkeys(copy.part for copy in copies))
-    successor = None if certificate.is_dismissed else successor_with_same_id(certificate, reading.certificates, now)
+    stored = reading.certificates if reading.kind is CertificateKind.STORED else ()
+    successor = None if certificate.is_dismissed else successor_with_same_id(certificate, stored, now)
     return ListedCertificate(
         kind=reading.kind,
         name=printable(certificate.name),
@@ -158,15 +161,15 @@ def _list_entry(reading: CertificateReading, copies: Sequence[SeenCertificate], 
         needed_by=printable(_describe_dependents(reading, certificate, parts)),
         read_at=reading.at,
         shares_id_with=successor,
+        later_of_other_key=_later_of_other_key(certificate, stored, now),
     )
 
 
-def successor_with_same_id(
+def _later_of_other_key(
     old: SeenCertificate, stored: Iterable[SeenCertificate], now: datetime
 ) -> SeenCertificate | None:
-    """Return the last successor that has the id of a certificate. An empty id joins nothing, so it is not shared."""
-    successors = (new for new in stored if old.key_id and new.key_id == old.key_id and _is_successor(new, old, now))
-    return max(successors, key=lambda new: new.not_after, default=None)
+    later = (new for new in stored if may_be_key_change(new, old, now))
+    return max(later, key=lambda new: new.not_after, default=None)
 
 
 def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate, now: datetime) -> CertificateStanding:
@@ -174,7 +177,9 @@ def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate
         return CertificateStanding.DISMISSED
     if reading.kind is CertificateKind.STORED and _is_superseded(certificate, reading.certificates, now):
         return CertificateStanding.SUPERSEDED
-    if reading.kind is CertificateKind.INTEGRATION:
+    # Whole days, because a CA backdates a certificate of 30 days by minutes or hours.
+    is_long_lived = round((certificate.not_after - certificate.not_before) / timedelta(days=1)) > EXPIRES_SOON.days
+    if reading.kind is CertificateKind.INTEGRATION or (reading.kind is CertificateKind.STORED and is_long_lived):
         return standing_at(now, certificate.not_after, renewal_notice(certificate.not_before, certificate.not_after))
     return standing_at(now, certificate.not_after)
 
@@ -182,43 +187,23 @@ def _judge_certificate(reading: CertificateReading, certificate: SeenCertificate
 def _is_superseded(certificate: SeenCertificate, stored: Sequence[SeenCertificate], now: datetime) -> bool:
     """Return whether a stored certificate is no longer needed.
 
-    That is so if it has a successor, unless programs still find it by that one's id.
+    That is so if it is renewed, or has expired after a change of key, unless programs still find it by its successor's
+    id.
 
     A CA certificate without a key id belongs to no key, and is stored only to complete the chains of others. It is
     superseded too once it has issued at least one stored certificate, and all of those are superseded or dismissed.
     """
     if successor_with_same_id(certificate, stored, now):
         return False
-    if any(_is_successor(other, certificate, now) for other in stored):
+    if any(renews(other, certificate, now) for other in stored):
+        return True
+    if certificate.not_after <= now and _later_of_other_key(certificate, stored, now):
         return True
     others = [other for other in stored if other.sha256 != certificate.sha256]
-    issued = _issued_by(certificate, others)
+    issued = [other for other in others if has_issued(certificate, other)]
     if certificate.key_id or not issued:
         return False
     return all(other.is_dismissed or _is_superseded(other, others, now) for other in issued)
-
-
-def _is_successor(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
-    """Return whether `new` replaces `old`.
-
-    It must be valid already and expire later. If it has the same key, that is enough.
-
-    With another key it must be a reissue: it has the same subject, which is not empty, and the same key algorithm, and
-    its validity begins no earlier. A CA certificate (`is_authority`) is never replaced by one with another key.
-    """
-    if new.not_after <= old.not_after or new.not_before > now:
-        return False
-    if new.key_sha256 == old.key_sha256:
-        return True
-    # A server can offer RSA and EC side by side, and an old CA certificate is still needed for what it signed.
-    is_alike = (new.subject, new.key_algorithm) == (old.subject, old.key_algorithm)
-    return is_alike and bool(old.subject) and not old.is_authority and new.not_before >= old.not_before
-
-
-def _issued_by(issuer: SeenCertificate, stored: Iterable[SeenCertificate]) -> list[SeenCertificate]:
-    if not issuer.is_authority:
-        return []
-    return [other for other in stored if other.issuer == issuer.subject and other.subject != issuer.subject]
 
 
 def _describe_dependents(reading: CertificateReading, certificate: SeenCertificate, parts: Sequence[str]) -> str:
@@ -229,5 +214,5 @@ def _describe_dependents(reading: CertificateReading, certificate: SeenCertifica
         case CertificateKind.CLIENT | CertificateKind.INTEGRATION:
             return f"{', '.join(parts)} on {reading.host}"
         case _:
-            issued = dict.fromkeys(other.name for other in _issued_by(certificate, reading.certificates))
+            issued = dict.fromkeys(other.name for other in reading.certificates if has_issued(certificate, other))
             return f"the chain of {', '.join(issued)}" if issued else "the programs that use its key"

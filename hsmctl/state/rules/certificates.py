@@ -58,6 +58,13 @@ class SeenCertificate:
     key_algorithm: str
     key_sha256: str
     is_authority: bool
+    is_self_signed: bool | None = None
+    """None in a reading of a release up to 0.10.0, which also lacks the next three fields."""
+    has_key_usage: bool = False
+    key_identifier: str = ""
+    """The subject key identifier in hex; empty if it has none."""
+    issuer_identifier: str = ""
+    """The key identifier by which it names its issuer, in hex; empty if it names none."""
     key_id: str = ""
     """The id of a stored certificate in hex, which joins it to its key."""
     has_key: bool | None = None

@@ -14,10 +14,11 @@ from datetime import datetime
 from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.fix import Fix
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import pluralize, printable
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.certificate_list import CertificateStanding, ListedCertificate, list_certificates, standing_at
+from hsmctl.state.rules.certificate_steps import dismissal, retirement_steps, shared_id_fix, shared_id_risk
 from hsmctl.state.rules.certificates import (
     OWN_CERTIFICATES,
     CertificateKind,
@@ -26,7 +27,6 @@ from hsmctl.state.rules.certificates import (
     accepted_at,
     certificate_readings,
 )
-from hsmctl.state.rules.shared_ids import shared_id_fix, shared_id_risk
 from hsmctl.status.rules.facts import CertificateExpiry, Facts
 from hsmctl.status.rules.problem import Cause, Measurement, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.token.rules.hsm_types import type_named
@@ -150,7 +150,7 @@ def _readings(facts: Facts) -> dict[tuple[CertificateKind, str], CertificateRead
 def _expiry_problem(certificate: ListedCertificate, facts: Facts) -> Problem:
     day = f"{certificate.expires:%Y-%m-%d}"
     if certificate.standing is CertificateStanding.EXPIRED:
-        severity = StatusSeverity.CRITICAL
+        severity = StatusSeverity.WARNING if certificate.later_of_other_key else StatusSeverity.CRITICAL
         brief = "expired"
         says = f"{certificate.title} expired on {day}"
     else:
@@ -159,6 +159,8 @@ def _expiry_problem(certificate: ListedCertificate, facts: Facts) -> Problem:
         says = f"{certificate.title} expires on {day}"
     if certificate.shares_id_with:
         says += f", and {shared_id_risk(certificate.shares_id_with)}"
+    elif certificate.later_of_other_key:
+        says += f"; {printable(certificate.later_of_other_key.name)} has the same subject, but another key"
     if certificate.standing is CertificateStanding.VALID:
         brief = "id used twice"
     return Problem(
@@ -209,7 +211,7 @@ def _renewal_advice(certificate: ListedCertificate, facts: Facts) -> Fix:
                 command=configure,
             )
         case CertificateKind.STORED:
-            return _stored_renewal_advice(certificate, _readings(facts)[CertificateKind.STORED, ""], cluster_id)
+            return _stored_renewal_advice(certificate, facts)
         case CertificateKind.INTEGRATION:
             apply = Command(
                 "integration apply", certificate.name, cluster=None, options={"--host": host, "--cert": Blank("FILE")}
@@ -229,12 +231,13 @@ def _is_issuer(listed: ListedCertificate, reading: CertificateReading) -> bool:
     return certificate.is_authority and certificate.subject != certificate.issuer
 
 
-def _stored_renewal_advice(listed: ListedCertificate, reading: CertificateReading, cluster_id: str) -> Fix:
+def _stored_renewal_advice(listed: ListedCertificate, facts: Facts) -> Fix:
     """Return the advice for a certificate in the HSMs. Dismissing only ends the alarm, so it comes second."""
-    dismiss = Command("sync dismiss", listed.short_fingerprint, cluster=cluster_id, options={"--reason": "unused"})
+    cluster_id = facts.cluster.cluster_id
+    reading = _readings(facts)[CertificateKind.STORED, ""]
     certificate = next(stored for stored in reading.certificates if stored.sha256 == listed.sha256)
     if listed.shares_id_with:
-        return shared_id_fix(certificate, listed.shares_id_with, cluster_id)
+        return shared_id_fix(certificate, listed.shares_id_with, cluster_id, facts.at)
     options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
     if _is_of_a_key(certificate):
         others = [stored for stored in reading.certificates if stored.sha256 != certificate.sha256]
@@ -243,6 +246,10 @@ def _stored_renewal_advice(listed: ListedCertificate, reading: CertificateReadin
             options["--label"] = certificate.name
         options["--chain"] = any(other.is_authority and other.subject == certificate.issuer for other in others)
     store = Command("key cert import", Blank("FILE"), cluster=cluster_id, options=options)
+    if listed.later_of_other_key:
+        retire = "if its key is no longer used, " + retirement_steps(certificate, cluster_id)
+        return Fix(says=retire + "; otherwise have it renewed, and store the new one", command=store)
+    dismiss = dismissal(certificate, cluster_id)
     return Fix(
         says="have it renewed, and store the new one; if nothing uses it, run " + dismiss + " instead", command=store
     )

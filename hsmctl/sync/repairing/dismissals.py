@@ -18,6 +18,7 @@ from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.recall import recall
 from hsmctl.state.remember import store
 from hsmctl.state.rules.certificate_list import ListedCertificate, list_certificates
+from hsmctl.state.rules.certificate_steps import short_fingerprint
 from hsmctl.state.rules.certificates import (
     OWN_CERTIFICATES,
     CertificateKind,
@@ -110,8 +111,8 @@ class Dismissals(Service):
         named = []
         for certificate in list_certificates(readings, self.clock.now()):
             if certificate.kind is CertificateKind.STORED:
-                has_name = name == certificate.short_fingerprint or (by_label and name == certificate.name)
-                if has_name and certificate.needs_renewal:
+                has_name = name == short_fingerprint(certificate.sha256) or (by_label and name == certificate.name)
+                if has_name and certificate.may_be_dismissed:
                     named.append(certificate)
             elif certificate.is_in_use and certificate.host and name == certificate.host and name not in present_hosts:
                 named.append(certificate)

@@ -1,0 +1,93 @@
+"""Says which stored certificate renews which, for `status`, `key cert list` and imports.
+
+Neither the same key nor the same name makes a renewal: a cross-certificate has the key of its root, and the
+certificates of two products can have one subject.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from hsmctl.state.rules.certificates import SeenCertificate
+
+
+def renews(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+    """Return whether `new` serves wherever `old` did.
+
+    It is a later certificate of the same key. That of a CA must also come from the same issuer, and keep the subject
+    and key identifier by which other certificates name the CA.
+    """
+    if new.key_sha256 != old.key_sha256 or not _is_later(new, old, now):
+        return False
+    if not old.is_authority:
+        return True
+    if not new.is_authority:
+        return _may_be_placeholder(old)
+    keeps_identity = new.subject == old.subject and not _differ(new.key_identifier, old.key_identifier)
+    return keeps_identity and have_same_issuer(new, old)
+
+
+def have_same_issuer(first: SeenCertificate, second: SeenCertificate) -> bool:
+    """Return whether one CA has signed both. The name decides, unless they show that two of its keys have signed."""
+    if first.issuer != second.issuer or {first.is_self_signed, second.is_self_signed} == {True, False}:
+        return False
+    return bool(first.is_self_signed) or not _differ(first.issuer_identifier, second.issuer_identifier)
+
+
+def are_cross_certified(first: SeenCertificate, second: SeenCertificate) -> bool:
+    """Return whether both are a CA's, for one key, from different issuers. Each then serves other clients."""
+    is_one_ca = first.is_authority and second.is_authority and first.key_sha256 == second.key_sha256
+    are_self_signed = first.is_self_signed and second.is_self_signed
+    return is_one_ca and not are_self_signed and not have_same_issuer(first, second)
+
+
+def has_issued(issuer: SeenCertificate, other: SeenCertificate) -> bool:
+    """Return whether a certificate of another name refers to this CA as its issuer."""
+    is_named = other.issuer == issuer.subject and not _differ(other.issuer_identifier, issuer.key_identifier)
+    return issuer.is_authority and is_named and other.subject != issuer.subject
+
+
+def successor_with_same_id(
+    old: SeenCertificate, stored: Iterable[SeenCertificate], now: datetime
+) -> SeenCertificate | None:
+    """Return the last later certificate that programs confuse with `old`, since it has its id and its key or subject.
+
+    An empty id joins nothing, so it is not shared.
+    """
+    successors = (
+        new
+        for new in stored
+        if old.key_id
+        and new.key_id == old.key_id
+        and _is_later(new, old, now)
+        and (new.key_sha256 == old.key_sha256 or may_be_key_change(new, old, now))
+        and not are_cross_certified(new, old)
+    )
+    return max(successors, key=lambda new: new.not_after, default=None)
+
+
+def may_be_key_change(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+    """Return whether `new` is a later certificate with the subject of `old`, for another key.
+
+    Only the operator knows whether the old key is still in use. A server can offer RSA and EC side by side, and the old
+    certificate of a CA is still needed for what it has signed, so neither counts.
+    """
+    if old.is_authority or not old.subject or new.key_sha256 == old.key_sha256:
+        return False
+    is_alike = (new.subject, new.key_algorithm) == (old.subject, old.key_algorithm)
+    return is_alike and _is_later(new, old, now) and new.not_before >= old.not_before
+
+
+def _is_later(new: SeenCertificate, old: SeenCertificate, now: datetime) -> bool:
+    return new.not_before <= now and new.not_after > old.not_after
+
+
+def _may_be_placeholder(certificate: SeenCertificate) -> bool:
+    """OpenSSL marks every self-signed certificate as a CA's, but gives it no key usage."""
+    return certificate.subject == certificate.issuer and not certificate.has_key_usage
+
+
+def _differ(first_identifier: str, second_identifier: str) -> bool:
+    """Verifiers do not compare a missing key identifier."""
+    return len({first_identifier, second_identifier} - {""}) > 1
