@@ -6,8 +6,8 @@ function from request to response, because it fills a gap in moto.
 The handlers answer from the network document. moto has copies of some of its objects.
 
 In the lab's region, EC2's answers merge both: they add the objects that users created in moto, but in a VPC of the
-document only security groups. They also show users' changes to a cluster's security group, and to whether its subnets
-assign public addresses.
+document only security groups and subnets. They also show users' changes to a cluster's security group, and to whether
+its subnets assign public addresses.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class _Ec2:
             )
         if requested_ids:
             return document_answer
-        return _merge_answers(document_answer, self._moto.answer(call), document_ids)
+        return _merge_answers(document_answer, self._moto.answer(call), document_ids, operation)
 
     def associate_profile(self, call: AwsRequest) -> AwsResponse:
         """Answer AssociateIamInstanceProfile for one of the lab's client hosts; leave other instances to moto."""
@@ -149,10 +149,12 @@ def ids_in(document: Document) -> set[str]:
     return {value for value in first_values if isinstance(value, str)} | set(document[NetworkKind.TRANSIT_ROUTES])
 
 
-def _merge_answers(document_answer: AwsResponse, moto_answer: AwsResponse, document_ids: set[str]) -> AwsResponse:
+def _merge_answers(
+    document_answer: AwsResponse, moto_answer: AwsResponse, document_ids: set[str], operation: str
+) -> AwsResponse:
     """Return the document's answer plus those rows of moto's answer that mention no id of the document.
 
-    A security group that a user has created in one of the document's VPCs is added too.
+    A security group or a subnet that a user has created in one of the document's VPCs is added too.
     """
     if moto_answer.status != 200:
         return document_answer
@@ -161,8 +163,9 @@ def _merge_answers(document_answer: AwsResponse, moto_answer: AwsResponse, docum
     rows = _rows_element(document_xml)
     for row in _rows_element(moto_xml):
         ids = [text for element in row.iter() if _is_id(element.tag) and (text := element.text)]
-        if row.findtext("{*}groupName", "default") != "default":
-            ids = [row.findtext("{*}groupId", "")]
+        if operation in _CHANGEABLE and row.findtext("{*}groupName") != "default":
+            id_element, _ = _CHANGEABLE[operation]
+            ids = [row.findtext(id_element, "")]
         if document_ids.isdisjoint(ids):
             rows.append(row)
     return _with_xml_body(document_answer, document_xml)

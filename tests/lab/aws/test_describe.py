@@ -205,6 +205,17 @@ def test_a_group_that_was_created_in_the_labs_vpc_is_listed(wire: Wire) -> None:
     assert sorted(group["GroupId"] for group in groups) == sorted({*own_ids, "sg-workers"})
 
 
+def test_a_subnet_that_was_created_in_the_labs_vpc_is_listed(wire: Wire) -> None:
+    place = plan(Topology.SAME_VPC)
+    wire.document = healthy_network(place)
+    row = f"<item><subnetId>subnet-new</subnetId><vpcId>{place.vpc_id}</vpcId></item>"
+    wire.answer_beside = f"<Response><subnetSet>{row}</subnetSet></Response>"
+    try:
+        assert "subnet-new" in ids(wire.client("ec2").describe_subnets()["Subnets"], "SubnetId")
+    finally:
+        wire.answer_beside = ""
+
+
 def test_direct_connect_is_only_in_its_region(wire: Wire) -> None:
     wire.document = healthy_network(plan(Topology.DX))
     here = wire.client("directconnect").describe_virtual_interfaces()["virtualInterfaces"]
