@@ -132,6 +132,13 @@ def test_openssh_is_forgotten_when_it_is_refused_too(only_openssh, server, tmp_p
     assert not any((tmp_path / "open-ssh").iterdir())
 
 
+def test_openssh_is_not_tried_twice_once_its_key_is_gone(only_openssh, server, tmp_path):
+    write_config(tmp_path, server, tmp_path / "wrong0", "IdentityAgent none")
+    earlier = server.log.count("Connection from")
+    way_of_login(only_openssh, state_folder=tmp_path)
+    assert server.log.count("Connection from") - earlier == 2
+
+
 def test_openssh_is_remembered_while_the_host_is_down(only_openssh, server, tmp_path):
     only_openssh.write_text(only_openssh.read_text().replace(f"Port {server.port}", "Port 1"))
     with pytest.raises(Unreachable, match="refused"):

@@ -163,16 +163,18 @@ class HostConnections:
         address = self._addresses[name]
         open_ssh = (*routes.env_command, *ssh_without_prompt(address, self._ssh_config))
         note = OpenSshNote(self._state_folder, open_ssh)
-        if note.is_set():
+        is_open_ssh_first = note.is_set()
+        if is_open_ssh_first:
             with suppress(Unreachable):
                 return ExecHost(name, open_ssh, deadline - _SHARE_FOR_THE_CAUSE * _time_left(deadline))
         try:
             connection = routes.connect(address, deadline, extendable=extendable)
         except (LoginRefused, NeedsOpenSsh) as error:
-            with suppress(Unreachable):
-                host = ExecHost(name, open_ssh, deadline)
-                note.set()
-                return host
+            if not is_open_ssh_first:  # each failed login counts towards a ban
+                with suppress(Unreachable):
+                    host = ExecHost(name, open_ssh, deadline)
+                    note.set()
+                    return host
             note.clear()
             raise type(error)(error.what, error.why, exec_hint(name, address, self._ssh_config)) from error
         except Unreachable:
