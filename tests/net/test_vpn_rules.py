@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from support.net.connectivity import ask, deciding, finding, scenario
+from support.net.connectivity import ask, codes, deciding, finding, row, scenario
 from support.net.site_links import vpn
 
 from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
@@ -64,3 +64,14 @@ def test_a_vpn_without_telemetry_is_unknown() -> None:
     pair = ask(document)
     assert pair.verdict is NetVerdict.UNKNOWN
     assert finding(pair, FindingCode.PERMISSION_GAP).action == "ec2:DescribeVpnConnections"
+
+
+def test_a_route_that_was_set_by_hand_does_not_show_what_bgp_announces() -> None:
+    document = scenario("vpn")
+    assert FindingCode.LINK_ROUTES_OPAQUE not in codes(ask(document))
+    table = row(document, "RouteTables", "rtb-h")
+    table["PropagatingVgws"] = []
+    table["Routes"][-1]["Origin"] = "CreateRoute"
+    pair = ask(document)
+    assert pair.verdict == "reachable"
+    assert finding(pair, FindingCode.LINK_ROUTES_OPAQUE).severity == "warn"

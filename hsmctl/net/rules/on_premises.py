@@ -374,7 +374,7 @@ def _check_vgw_links(snapshot: Snapshot, vgw_id: str, site: Endpoint, hsm: Endpo
     if site.links and not any(link.is_named for link in links):
         return SiteLinks(tuple(_doubt(link, site) if link.works else link for link in links), gaps)
     if len(links) < 2:
-        return SiteLinks(links, gaps)
+        return SiteLinks(tuple(_with_unseen_routes_warning(link, site) for link in links), gaps)
     has_route = any(cidr.holds(site.address) for cidr in propagated_prefixes(snapshot, vgw_id))
     failing = [link for link in links if link.verdict is NetVerdict.BLOCKED and not (link.is_silent and has_route)]
     if failing and not any(link.works and link.serves is Serves.YES for link in links):
@@ -419,11 +419,17 @@ def _may_be_spare(link: SiteLink) -> bool:
     return all(finding.code not in _SET_UP_FOR_OTHERS for finding in link.findings)
 
 
-def _doubt(link: SiteLink, site: Endpoint) -> SiteLink:
+def _with_unseen_routes_warning(link: SiteLink, site: Endpoint) -> SiteLink:
+    """Warn of a VPN whose BGP routes no table shows. As the gateway's only link, it still counts as working."""
+    is_unproven = link.kind is HopKind.VPN and link.works and link.serves is Serves.UNKNOWN
+    return _doubt(link, site, NetSeverity.WARN) if is_unproven else link
+
+
+def _doubt(link: SiteLink, site: Endpoint, severity: NetSeverity = NetSeverity.UNKNOWN) -> SiteLink:
     sentence = f"{link.id} is up, but AWS does not show whether it serves {site.address}."
     fix = Command("net probe", cluster=SAME_CLUSTER)
     finding = make_finding(FindingCode.LINK_ROUTES_OPAQUE, Direction.BOTH, sentence, evidence=(link.id,), fix=fix)
-    return replace(link, findings=(*link.findings, finding))
+    return replace(link, findings=(*link.findings, replace(finding, severity=severity)))
 
 
 def _without_new_route(link: SiteLink) -> SiteLink:
