@@ -173,15 +173,17 @@ def read_ahead(connection: Connection) -> None:
 def with_warnings(connection: Connection, plan: Plan) -> Plan:
     """Return the plan with warnings added.
 
-    They concern drift, recent changes by others, services that the plan can stop, and hosts that a restored cluster
-    would reject.
+    They concern drift, recent changes by others, a deleted namesake, services that the plan can stop, and hosts that a
+    restored cluster would reject.
     """
     from hsmctl.app.drift import Drift
     from hsmctl.cluster.rules.cluster_steps import RestoredBackup
     from hsmctl.integration.rules.deletion_warnings import add_service_warnings
+    from hsmctl.status.deleted_backups import DeletedBackups
     from hsmctl.status.timeline import Timelines
 
     plan = connection.use(Timelines).add_activity_warnings(connection.use(Drift).add_drift_warnings(plan))
+    plan = connection.use(DeletedBackups).add_namesake_warning(plan)
     if plan.noun == "cluster" and plan.steps and (backup_id := RestoredBackup.of(plan.steps[0].inputs).source_backup):
         from hsmctl.access.mtls_guard import MtlsGuard
 

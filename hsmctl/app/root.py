@@ -11,7 +11,8 @@ import os
 import re
 import sys
 import textwrap
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 
 import click
@@ -19,7 +20,7 @@ from click.exceptions import NoArgsIsHelpError, NoSuchCommand, NoSuchOption
 
 from hsmctl import __version__
 from hsmctl.app.areas import AREAS
-from hsmctl.base.errors import ExitCode, HsmctlError, UsageError
+from hsmctl.base.errors import ExitCode, HsmctlError, NotFound, UsageError
 from hsmctl.cli.first_steps import lacks_setting, with_first_steps
 from hsmctl.cli.output import Format, Output
 from hsmctl.cli.session import Connect, Session
@@ -209,7 +210,8 @@ def run(
     )
     session = Session(out=out, environ=environ, areas=AREAS, age=age, connect=connect)
     try:
-        code = _invoke(arguments, session)
+        with _naming_deleted_backup(session):
+            code = _invoke(arguments, session)
         out.flush()
         session.warn_of_skipped_hosts()
     except KeyboardInterrupt:
@@ -227,6 +229,20 @@ def run(
             return out.error(local_error, local_error.exit_code, lab=session.names_lab)
         return out.error(bug_report(bug, environ, out.say), ExitCode.BUG, lab=session.names_lab)
     return code
+
+
+@contextmanager
+def _naming_deleted_backup(session: Session) -> Iterator[None]:
+    """Add to the error "no such cluster" where the keys are, if that cluster was deleted."""
+    try:
+        yield
+    except NotFound as error:
+        from hsmctl.aws.cluster import NoSuchCluster
+        from hsmctl.status.deleted_backups import DeletedBackups  # loads slowly
+
+        if not isinstance(error, NoSuchCluster):
+            raise
+        raise session.connection.use(DeletedBackups).explain(error) from None
 
 
 def _invoke(arguments: Sequence[str], session: Session) -> int:

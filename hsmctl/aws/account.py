@@ -15,7 +15,7 @@ from functools import cached_property
 from threading import Lock, Thread
 from typing import Any, TypeVar
 
-from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, ids_and_names
+from hsmctl.aws.cluster import Backup, Cluster, ClusterState, Hsm, NoSuchCluster, ids_and_names
 from hsmctl.aws.session import Aws, Caller, StsIdentity
 from hsmctl.base.clock import SystemClock
 from hsmctl.base.cluster_names import ClusterNames
@@ -136,9 +136,8 @@ class Account:
         """Return the cluster with this id, or raise Conflict if the region has none."""
         clusters = self.describe_clusters([cluster_id])
         if not clusters:
-            raise NotFound(
-                f"{cluster_id} not found", f"no such cluster in {self.region}", Command("cluster list", cluster=None)
-            )
+            why = f"no such cluster in {self.region}"
+            raise NoSuchCluster(f"{cluster_id} not found", why, Command("cluster list", cluster=None), name=cluster_id)
         return clusters[0]
 
     def current_hsms(self, cluster_id: str) -> tuple[Hsm, ...]:
@@ -199,7 +198,7 @@ class Account:
         all_clusters = self.clusters()
         clusters = tuple(cluster for cluster in all_clusters if not cluster.is_temporary) or all_clusters
         if not clusters:
-            raise NotFound(
+            raise NoSuchCluster(
                 f"no cluster in {self.location()}",
                 "",
                 Command("cluster up", Blank("NAME"), cluster=None) + ", or another --region",

@@ -288,6 +288,14 @@ def is_id(text: str) -> bool:
     return text.startswith("cluster-")
 
 
+class NoSuchCluster(NotFound):
+    """No cluster has the id or name `name`; that is empty if none was given."""
+
+    def __init__(self, what: str, why: str = "", hint: str = "", *, name: str = "") -> None:
+        super().__init__(what, why, hint)
+        self.name = name
+
+
 def find_cluster(text: str, clusters: Sequence[Cluster]) -> Cluster:
     """Return the cluster with this id or name. Raises Conflict if none has it, or several have this name.
 
@@ -301,7 +309,8 @@ def find_cluster(text: str, clusters: Sequence[Cluster]) -> Cluster:
         ids = ", ".join(cluster.cluster_id for cluster in matches)
         raise Conflict(f"{len(matches)} clusters are named {text}", ids, "use the cluster ID")
     available = ids_and_names(clusters) or "none"
-    raise NotFound(f"no cluster {text}", f"available clusters: {available}", Command("cluster list", cluster=None))
+    listing = Command("cluster list", cluster=None)
+    raise NoSuchCluster(f"no cluster {text}", f"available clusters: {available}", listing, name=text)
 
 
 def ids_and_names(clusters: Sequence[Cluster]) -> str:

@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmState
 from hsmctl.base.command import SAME_CLUSTER, Blank, Command
-from hsmctl.base.errors import Conflict, NotFound, UsageError
+from hsmctl.base.errors import Conflict, Denied, NotFound, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
 from hsmctl.base.polling import Wait, poll_until
@@ -39,7 +40,14 @@ from hsmctl.cluster.rules.cluster_steps import (
     tag_inputs,
     wait_cluster_step,
 )
-from hsmctl.cluster.rules.creation_checks import RETENTION_DAYS, check_options, quota_check, subnet_checks, zones_check
+from hsmctl.cluster.rules.creation_checks import (
+    RETENTION_DAYS,
+    ClusterSubnet,
+    check_options,
+    quota_check,
+    subnet_checks,
+    zones_check,
+)
 from hsmctl.cluster.rules.hsm_steps import check_created
 from hsmctl.cluster.rules.safety_checks import MIGRATION_LIMIT, existing_hsms, has_keys, supports_type
 from hsmctl.cluster.rules.zone_doubts import unlisted_reason
@@ -117,13 +125,25 @@ class Clusters(Service):
         )
         plan = self.plan_create_unchecked(wanted, preconditions)
         zone_warnings = (f"{unlisted_reason(zone)}, so that AZ can probably get no HSM" for zone in unlisted_zones)
-        plan = replace(plan, warnings=(*zone_warnings, *plan.warnings))
+        plan = replace(plan, warnings=(*zone_warnings, *self._public_subnet_warnings(subnets), *plan.warnings))
         if len(subnets) == 1:
             plan = replace(plan, warnings=(*plan.warnings, _ONE_SUBNET_WARNING))
         if backup is None:
             return plan
         password_warnings = self.use(ReplacedPasswords).describe_backup_passwords(backup)
         return replace(plan, warnings=(*self._backup_warnings(backup), *plan.warnings, *password_warnings))
+
+    def _public_subnet_warnings(self, subnets: Sequence[ClusterSubnet]) -> Iterator[str]:
+        """Warn of subnets with a route to an internet gateway, if the routes can be read."""
+        if not subnets:
+            return
+        ids = [subnet.subnet_id for subnet in subnets]
+        with suppress(Denied, Unreachable):
+            if public_ids := self.use(AwsClusterPlacement).public_subnets(subnets[0].vpc_id, ids):
+                yield (
+                    f"a route leads from {', '.join(public_ids)} to an internet gateway; AWS recommends private "
+                    "subnets, a KMS key store needs them, and a cluster's subnets cannot be changed"
+                )
 
     def _backup_warnings(self, backup: Backup) -> Iterator[str]:
         """Yield what speaks against this backup: failed restore tests, revoked access, a newer one, age and expiry."""

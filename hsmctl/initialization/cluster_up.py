@@ -34,6 +34,7 @@ from hsmctl.base.output_files import check_outputs
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.hints import FILE, PASSWORD_SOURCE, SET_PRICE
 from hsmctl.base.text_format import pluralize
+from hsmctl.change.operations import check_preconditions
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.plan import Plan, Precondition, Step
@@ -178,6 +179,8 @@ class ClusterUp(Service):
             warnings = tuple(warning for warning in creation.warnings if warning not in AFTER_RESTORE)
             creation_proofs = Proofs(creation.preconditions, warnings)
             cluster = self.planned_cluster(new)
+            if not cluster.subnets:  # no HSM can be planned
+                check_preconditions(creation)
         inherited = None
         if original := self._backed_up_cluster(new.backup):
             inherited = self.use(NewClusterSettings).inherited_settings(cluster, original)
@@ -369,7 +372,7 @@ class ClusterUp(Service):
         proofs = Proofs()
         # A plan that pauses for an offline CA sets the client up only when it is continued.
         if needs_signature(cluster) or any(step.action == UpAction.SET_UP_CLIENT for step in steps):
-            advice = self.use(UpHosts).new_host_advice(cluster)
+            advice = self.use(UpHosts).busy_host_advice(hosts.main, cluster)
             ca_files = self.use(UpHosts).outdated_ca_files(hosts.main.state, cluster, anchor)
             proofs += Proofs((*change_checks(hosts.main, advice), *ca_file_checks(hosts.main.state, cluster, ca_files)))
         proofs += host_proofs.check_cli(hosts.main.name, cluster)

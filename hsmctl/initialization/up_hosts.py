@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import chain
 
 from hsmctl.aws.cluster import Cluster, ClusterState
 from hsmctl.aws.cluster_section import new_section
@@ -30,19 +31,23 @@ from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
+from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.initialization.io.activation import CliActivation
+from hsmctl.initialization.rules.deleted_hosts import may_restore, retired_ids
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
     addresses_must_be_of_cluster,
     are_abandoned,
     foreign_side_entries,
     former_addresses,
+    last_owners,
     names_cluster,
     other_clusters,
     other_use,
     sign_of_use,
 )
 from hsmctl.initialization.rules.up_steps import has_addresses, needs_activation, needs_signature
+from hsmctl.status.deleted_backups import DeletedBackups
 
 SWITCH_CLIENT = "--switch-client"
 
@@ -57,7 +62,9 @@ class UpHost:
     is_configured: bool
     """Whether the host needs no change: the cluster is initialized, and the host has its addresses and its CA."""
     is_orphaned: bool = False
-    """Whether it is free because the cluster that it is configured for is deleted."""
+    """Whether the cluster that it is configured for is deleted, and it is free for this one."""
+    deleted_ids: tuple[str, ...] = ()
+    """The deleted clusters whose restore it waits for, if `use` names no others."""
 
     @property
     def name(self) -> str:
@@ -130,6 +137,8 @@ class UpHosts(Service):
             is_switched = name in switchable_names and host.can_be_switched
             if host.use and not host.is_configured and not is_switched:
                 reasons_by_name[name] = f"it is configured for another cluster ({host.use})"
+                if host.deleted_ids:
+                    reasons_by_name[name] = f"it waits for the restore of the deleted {', '.join(host.deleted_ids)}"
             elif name not in (first_name, *switchable_names) and (doubt := self._why_maybe_in_use(host, cluster)):
                 reasons_by_name[name] = doubt
             elif main is None and host.has_cli:
@@ -177,7 +186,7 @@ class UpHosts(Service):
             return replace(check, unknown=True, why=str(error), fix=error.hint)
         if host.use and not names_cluster(host.state, cluster):
             why = f"{name} is configured for {host.use}, and the cluster has no other host that is free"
-            return replace(check, why=why, fix=self.new_host_advice(cluster))
+            return replace(check, why=why, fix=self.busy_host_advice(host, cluster))
         return replace(check, holds=True)
 
     def new_host_advice(self, cluster: Cluster) -> str:
@@ -187,6 +196,12 @@ class UpHosts(Service):
             advice += ", then " + new_section(self.context, cluster).command({"clients": NAME}, add=True)
         return advice
 
+    def busy_host_advice(self, host: UpHost, cluster: Cluster) -> str:
+        """Return what to do instead of taking a host: restore its deleted cluster if possible, or add another host."""
+        if host.deleted_ids and (deleted := self.use(DeletedBackups).find(host.deleted_ids)):
+            return f"its keys are in {deleted.backup.backup_id}; to restore them: " + deleted.restore
+        return self.new_host_advice(cluster)
+
     def assess_host(self, state: ClientState, cluster: Cluster) -> UpHost:
         """Return whether a host is configured for this cluster, and which other clusters it is configured for.
 
@@ -195,41 +210,66 @@ class UpHosts(Service):
         their HSMs were deleted, and no other cluster claims them (`former_addresses`). And the host counts as free if
         it trusts this cluster's CA, and the addresses can only be from before this cluster was parked (left without
         HSMs).
+
+        A host of a deleted cluster is free as `rules/deleted_hosts.py` says.
         """
         trusts_cluster = all(self.is_cluster_ca(pem, cluster) for pem in state.ca_files.values())
         is_configured = has_addresses(state, cluster) and trusts_cluster and not needs_signature(cluster)
         use = other_use(state, cluster)
         if use.addresses:
-            others = other_clusters(cluster, self.account.describe_clusters())
-            use = other_use(state, cluster, former_addresses(self._account_operations(), cluster, others))
+            clusters = self.account.describe_clusters()
+            others = other_clusters(cluster, clusters)
+            use = other_use(state, cluster, former_addresses(self._account_operations(), cluster, clusters))
             if state.ca_files and trusts_cluster and addresses_must_be_of_cluster(use, cluster, others):
                 use = OtherUse()
         host = UpHost(state=state, use=use, is_configured=is_configured)
-        if use and host.can_be_switched and self._serves_only_deleted(host, cluster):
+        if not use or not (deleted_ids := self._deleted_clusters_of(host, cluster)):
+            return host
+        clusters = self.account.describe_clusters()
+        lost_ids = deleted_ids - retired_ids(self._account_operations())
+        awaited_ids = sorted(lost_id for lost_id in lost_ids if not may_restore(cluster, lost_id, clusters))
+        if host.can_be_switched and not awaited_ids:
             return replace(host, use=OtherUse(), is_orphaned=True)
-        return host
+        return replace(host, deleted_ids=tuple(awaited_ids))
 
-    def _serves_only_deleted(self, host: UpHost, cluster: Cluster) -> bool:
-        """Return whether AWS lists the host's clusters as DELETED. One that is not listed may be in another account.
+    def _deleted_clusters_of(self, host: UpHost, cluster: Cluster) -> set[str]:
+        """Return the deleted clusters that the host may be configured for; none if it may also serve one that exists.
 
-        Addresses without a cluster id are a deleted cluster's if they lie in its subnets, and the host trusts its CA.
+        A cluster that AWS does not list may be in another account, unless this one has its backup, or the journal its
+        deletion. An address without a cluster id belongs to its last owner in the journal. Others are a deleted
+        cluster's if they lie in its subnets, and the host trusts its CA.
         """
         clusters = self.account.describe_clusters()
+        others = other_clusters(cluster, clusters)
         deleted = [other for other in clusters if other.state is ClusterState.DELETED]
-        if not {*host.use.cluster_ids} <= {other.cluster_id for other in deleted}:
-            return False
-        if not host.use.addresses:
-            return True
-        subnet_ids: list[str] = []
-        for other in deleted:
-            if other.certificates.cluster and any(
-                self.is_cluster_ca(pem, other) for pem in host.state.ca_files.values()
-            ):
-                subnet_ids += other.subnets.values()
-        if not subnet_ids:
-            return False
-        ranges = [subnet.cidr for subnet in self.use(AwsClusterPlacement).subnets(subnet_ids) if subnet.cidr]
-        return are_abandoned(host.use.addresses, ranges, other_clusters(cluster, clusters))
+        operations = self._account_operations()
+        owners = last_owners(operations, cluster.region)
+        cluster_ids = {*host.use.cluster_ids, *(owners[address] for address in host.use.addresses if address in owners)}
+        for other in others:
+            if other.cluster_id in cluster_ids or hsm_addresses(other) & {*host.use.addresses}:
+                return set()
+        unlisted_ids = {*host.use.cluster_ids} - {other.cluster_id for other in deleted} - retired_ids(operations)
+        if not all(self.use(DeletedBackups).find([cluster_id]) for cluster_id in unlisted_ids):
+            return set()
+        addresses = [address for address in host.use.addresses if address not in owners]
+        if not addresses:
+            return cluster_ids
+        ranges_by_id = {other.cluster_id: self._ranges_of(other) for other in deleted if self._trusts(host, other)}
+        if not are_abandoned(addresses, list(chain.from_iterable(ranges_by_id.values())), others):
+            return set()
+        return cluster_ids | {
+            cluster_id
+            for cluster_id, ranges in ranges_by_id.items()
+            if any(are_abandoned([address], ranges, others) for address in addresses)
+        }
+
+    def _trusts(self, host: UpHost, cluster: Cluster) -> bool:
+        ca_files = host.state.ca_files.values()
+        return bool(cluster.certificates.cluster) and any(self.is_cluster_ca(pem, cluster) for pem in ca_files)
+
+    def _ranges_of(self, cluster: Cluster) -> list[str]:
+        subnets = self.use(AwsClusterPlacement).subnets(list(cluster.subnets.values())) if cluster.subnets else ()
+        return [subnet.cidr for subnet in subnets if subnet.cidr]
 
     def is_cluster_ca(self, pem: str, cluster: Cluster) -> bool:
         """Return whether this is the certificate of the cluster's CA; any is, if the cluster has none yet."""
@@ -296,7 +336,7 @@ def left_out_warning(host: str, why: str, cluster: Cluster) -> str:
     return f"{host} is not set up: {why}; to give it to this cluster later: " + command
 
 
-def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
+def change_checks(host: UpHost, advice: str) -> Iterator[Precondition]:
     """Yield the checks that the host's Client SDK can be changed, and is not configured for another cluster."""
     name = host.name
     yield Precondition(
@@ -306,16 +346,16 @@ def change_checks(host: UpHost, new_host_advice: str) -> Iterator[Precondition]:
         why=host.state.locked,
         fix=host.state.unlock,
     )
-    fix = new_host_advice
+    fix = advice
     waiver = ""
     if host.can_be_switched:
         fix += f"; if {shell_word(name)} no longer needs these HSMs: " + waive(SWITCH_CLIENT)
         waiver = SWITCH_CLIENT
     yield Precondition(
         what=f"{name} is not configured for another cluster",
-        problem=f"{name} is configured for another cluster",
+        problem=f"{name} is configured for {'a deleted' if host.deleted_ids else 'another'} cluster",
         holds=not host.use,
-        why=str(host.use),
+        why=", ".join(host.deleted_ids) or str(host.use),
         fix=fix,
         waiver=waiver,
     )

@@ -6,7 +6,7 @@ comes, and run those plans' steps directly.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -30,7 +30,7 @@ from hsmctl.change.playbook import Run, checked_by_step
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.new_settings import NewSettings
 from hsmctl.change.rules.operation import Operation, OperationFailed, StepResults
-from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.plan import Plan, Precondition, Step
 from hsmctl.change.rules.shared_inputs import StepAccess, StepUser
 from hsmctl.change.rules.step_secret import StepSecret
 from hsmctl.change.rules.uses import Uses
@@ -102,7 +102,7 @@ class UpSteps(Service):
             ClusterAction.CREATE_HSM: replace(
                 create, run=partial(self._create_hsm, create.run), checks=with_host_checks(create.checks)
             ),
-            UpAction.PROVIDE_PASSWORD: replace(provide_password, uses=_step_uses, checks=with_host_checks(None)),
+            UpAction.PROVIDE_PASSWORD: replace(provide_password, uses=_step_uses, checks=self._check_before_saving),
             UpAction.ADMIT_CLIENT: repeatable(self._admit_clients, impact=Impact.NONE),
             UpAction.EXPORT_CSR: repeatable(
                 self._export_csr, uses=_step_uses, impact=Impact.NONE, reasons={ALLOW_UNREACHABLE: "allow_unreachable"}
@@ -133,6 +133,12 @@ class UpSteps(Service):
         }
         runners = {**cluster_playbook.runners, **own_runners}
         return replace(cluster_playbook, runners=runners)
+
+    def _check_before_saving(self, steps: Sequence[Step], operation: Operation) -> Iterable[Precondition]:
+        """Check the client host before a password is saved. Between two prompts, the operator would wait for that."""
+        if is_typed(StepUser.of(steps[0].inputs).sink):
+            return ()
+        return self.use(UpResumption).with_host_checks(None)(steps, operation)
 
     def _create_cluster(self, create: Run, step: Step, results: StepResults) -> Wait[StepResults]:
         """Create the cluster unless its name is taken: AWS would accept a second one with the same name."""

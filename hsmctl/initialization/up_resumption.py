@@ -143,7 +143,7 @@ class UpResumption(Service):
             ending.host, cluster, new_zones(steps), peers, pauses=pauses_for_offline_ca
         )
         host = self.use(UpHosts).assess_host(self.connection.clients.inspect(ending.host), cluster)
-        host_checks = change_checks(host, self.use(UpHosts).new_host_advice(cluster))
+        host_checks = change_checks(host, self.use(UpHosts).busy_host_advice(host, cluster))
         plan = replace(operation.plan, steps=(), preconditions=(*host_checks, *cli_and_network_checks.preconditions))
         waiver_reasons = {
             SWITCH_CLIENT: switch_reason(operation.plan),

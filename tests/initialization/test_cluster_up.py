@@ -273,3 +273,18 @@ def test_status_goes_on_after_the_pause_as_it_began(region: EmptyRegion, tmp_pat
     assert continuation_command(cluster, [of_earlier_release]).endswith(
         "orders --hsms 3 --trust-anchor FILE --signed-cert FILE"
     )
+
+
+def test_subnets_that_do_not_exist_are_the_only_complaint(region: EmptyRegion) -> None:
+    ran = region.run(*UP, "--subnet", "subnet-x", "--subnet", "subnet-y")
+    assert ran.code == 5
+    assert "unknown subnets: subnet-x, subnet-y" in ran.err
+    assert "offline CA" not in ran.err
+    assert "its HSMs are none" not in ran.err
+
+
+@pytest.mark.parametrize("public", [(), ("subnet-b",)])
+def test_a_subnet_with_a_route_to_the_internet_gets_a_warning(region: EmptyRegion, public: tuple[str, ...]) -> None:
+    region.grounds = replace(region.grounds, public=public)
+    ran = region.run(*UP[:-2], "--dry-run")
+    assert ("from subnet-b to an internet gateway" in ran.out + ran.err) is bool(public)

@@ -120,6 +120,14 @@ def test_a_typing_error_buys_nothing_and_leaves_no_operation(region, user):
     assert not region.open_operations()
 
 
+def test_no_host_is_read_between_two_prompts(region):
+    inspect = region.clients.inspect
+    prompts_at_reading = set()
+    region.clients.inspect = lambda host: prompts_at_reading.add(len(region.prompts)) or inspect(host)
+    region.run(*UP)
+    assert prompts_at_reading == {0, 6}
+
+
 def test_without_a_terminal_nothing_is_bought(region):
     region.is_attended = False
     assert region.run(*UP).code == 2

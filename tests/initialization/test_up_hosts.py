@@ -452,24 +452,16 @@ def test_a_deletion_names_only_hosts_with_addresses_that_the_cluster_had(origina
         (ClusterState.ACTIVE, "10.0.0.0/24", False, False),
     ],
 )
-def test_a_host_with_addresses_of_a_deleted_cluster_is_free(original: Region, state, cidr, has_other_ca, is_free):
+def test_a_restore_gets_a_host_with_a_deleted_clusters_addresses(original: Region, state, cidr, has_other_ca, is_free):
     cluster_id = original.park()
     certificates = Certificates(cluster="issued")
     original.plane.held[cluster_id] = replace(original.plane.held[cluster_id], state=state, certificates=certificates)
     original.clients.hosts["app1"] = OTHER
     original.outside[AwsClusterPlacement] = SimpleNamespace(subnets=lambda _: [SimpleNamespace(cidr=cidr)])
     original.outside[CustomerCas] = SimpleNamespace(expires_at=lambda *_: None if has_other_ca else world.NOW)
-    restored = replace(world.three_hsms(), cluster_id="cluster-restored")
+    restored = replace(world.three_hsms(), cluster_id="cluster-restored", source_backup_id=BACKUP)
     host = original.hsmctl().use(UpHosts).assess_host(original.clients.inspect("app1"), restored)
     assert bool(host.use) is not is_free
-
-
-def test_a_host_that_names_a_cluster_is_free_only_if_that_is_listed_as_deleted(original: Region):
-    cluster = original.plane.held.pop(original.park())
-    original.clients.cluster_id = cluster.cluster_id
-    assert "--switch-client" in original.run(*UP).err
-    original.plane.held[cluster.cluster_id] = replace(cluster, state=ClusterState.DELETED)
-    assert "app1" in original.planned_hosts(*UP)
 
 
 def test_a_host_name_and_an_address_that_a_parked_cluster_may_have_had_are_not_abandoned():

@@ -6,7 +6,7 @@ Zones and quotas are optional: if AWS does not give them, the methods return no 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from hsmctl.aws.control_plane import rows
@@ -35,6 +35,23 @@ class AwsClusterPlacement(Service):
         with aws_errors("ec2:DescribeSubnets"):
             subnets = rows(self.aws.client("ec2").describe_subnets, "Subnets", Filters=filters)
         return tuple(_parse_subnet(subnet) for subnet in subnets)
+
+    def public_subnets(self, vpc_id: str, ids: Iterable[str]) -> list[str]:
+        """Return those of a VPC's subnets that have a route to an internet gateway.
+
+        A subnet without its own route table uses the VPC's main one.
+        """
+        filters = [{"Name": "vpc-id", "Values": [vpc_id]}]
+        with aws_errors("ec2:DescribeRouteTables"):
+            tables = rows(self.aws.client("ec2").describe_route_tables, "RouteTables", Filters=filters)
+        is_public = {
+            "main" if association.get("Main") else association.get("SubnetId"): any(
+                route.get("GatewayId", "").startswith("igw-") for route in table.get("Routes", ())
+            )
+            for table in tables
+            for association in table.get("Associations", ())
+        }
+        return [subnet for subnet in ids if is_public.get(subnet, is_public.get("main"))]
 
     def hsm_zones(self) -> frozenset[str]:
         """Return the zones of CloudHSM's VPC endpoint service, where AWS's samples place HSMs; none if unknown."""

@@ -16,6 +16,7 @@ from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
+from hsmctl.initialization.rules.deleted_hosts import may_restore, retired_ids
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,16 +131,23 @@ def last_owners(operations: Sequence[Operation], region: str) -> dict[str, str]:
     return owners
 
 
-def former_addresses(operations: Sequence[Operation], cluster: Cluster, others: Sequence[Cluster]) -> set[str]:
-    """Return the addresses of deleted HSMs that no other cluster has now or will ask for after parking.
+def former_addresses(operations: Sequence[Operation], cluster: Cluster, clusters: Sequence[Cluster]) -> set[str]:
+    """Return the addresses of deleted HSMs that no other cluster has now, or waits to get back.
 
-    A parked cluster asks for its old addresses when it gets HSMs again, so an address whose last owner is one of
-    `others` stays reserved. An HSM that an open operation of this cluster has created counts too, because AWS may have
-    replaced it since.
+    Their last owner is this cluster, or one that is gone and whose hosts are free (`deleted_hosts.py`). A parked
+    cluster asks for its old addresses when it gets HSMs again. An HSM that an open operation of this cluster has
+    created counts too, because AWS may have replaced it since.
+
+    Args:
+        clusters: All that AWS lists, including deleted ones.
     """
+    others = other_clusters(cluster, clusters)
     other_ids = {other.cluster_id for other in others}
+    free_ids = {cluster.cluster_id, *retired_ids(operations)}
     addresses = {
-        address for address, owner in last_owners(operations, cluster.region).items() if owner not in other_ids
+        address
+        for address, owner in last_owners(operations, cluster.region).items()
+        if owner not in other_ids and (owner in free_ids or may_restore(cluster, owner, clusters))
     }
     for operation in operations:
         if operation.state is OperationState.OPEN and operation.target == cluster.cluster_id:

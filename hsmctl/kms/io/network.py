@@ -11,6 +11,7 @@ from collections.abc import Collection
 from hsmctl.aws.cluster import Cluster
 from hsmctl.aws.control_plane import rows
 from hsmctl.aws.errors import aws_errors
+from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.connection import Service
 from hsmctl.net.rules.json_row import Row
 from hsmctl.net.rules.security_group import SecurityGroup
@@ -20,21 +21,8 @@ class AwsStoreNetwork(Service):
     """Reads the parts of a cluster's network that matter to a KMS key store."""
 
     def public_subnets(self, cluster: Cluster) -> Collection[str]:
-        """Return the cluster's subnets that have a route to an internet gateway.
-
-        A subnet without its own route table uses the VPC's main one.
-        """
-        filters = [{"Name": "vpc-id", "Values": [cluster.vpc_id]}]
-        with aws_errors("ec2:DescribeRouteTables"):
-            tables = rows(self.aws.client("ec2").describe_route_tables, "RouteTables", Filters=filters)
-        is_public = {
-            "main" if association.get("Main") else association.get("SubnetId"): any(
-                route.get("GatewayId", "").startswith("igw-") for route in table.get("Routes", ())
-            )
-            for table in tables
-            for association in table.get("Associations", ())
-        }
-        return [subnet for subnet in cluster.subnets.values() if is_public.get(subnet, is_public.get("main"))]
+        """Return the cluster's subnets that have a route to an internet gateway."""
+        return self.use(AwsClusterPlacement).public_subnets(cluster.vpc_id, cluster.subnets.values())
 
     def group(self, cluster: Cluster) -> SecurityGroup | None:
         """Return the cluster's security group, or None if it was deleted."""

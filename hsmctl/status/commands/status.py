@@ -30,6 +30,7 @@ from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.status.commands.region_options import GRACE_SECONDS, HOST, region_readers
 from hsmctl.status.commands.status_document import status_document
 from hsmctl.status.commands.status_view import VIEW
+from hsmctl.status.deleted_backups import DeletedBackups
 from hsmctl.status.rules.problem import StatusSeverity
 from hsmctl.status.rules.unfinished import WorkState
 from hsmctl.status.status import RegionStatus, StatusOptions, read_regions
@@ -114,6 +115,9 @@ def noun(
         reported = {name for row in deleted for name in (row.cluster_id, row.name)}
         sections = {key: section for key, section in context.cluster.items() if key not in reported}
         warnings = unmatched_sections(replace(context, cluster=sections), session.connection.account.listed_so_far())
+        is_region_empty = not (shown.clusters or shown.unread or regions)
+        if is_region_empty and (last := session.connection.use(DeletedBackups).find_any()):
+            warnings += (f"{last.says}; to restore it: " + last.restore,)
     code = session.show(view, shown, region=",".join(names), warnings=warnings, code=shown.exit)
     if shown.clusters and not contexts:
         _advise_client_host(session)

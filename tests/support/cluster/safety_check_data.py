@@ -135,6 +135,10 @@ class FakeGrounds:
     documented: bool = True
     zones: frozenset[str] = frozenset()
     """Those that AWS lists for CloudHSM; by default it gives no list."""
+    public: tuple[str, ...] = ()
+
+    def public_subnets(self, vpc_id: str, ids: Sequence[str]) -> list[str]:
+        return [subnet_id for subnet_id in ids if subnet_id in self.public]
 
     def hsm_zones(self) -> frozenset[str]:
         return self.zones
