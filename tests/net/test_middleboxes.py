@@ -276,6 +276,16 @@ def test_a_nat_instance_does_not_hide_a_vpn_that_was_destroyed_with_its_route() 
     assert as_collected(document).verdict == "blocked"
 
 
+def test_a_nat_instance_in_another_vpc_does_not_hide_a_vpn_that_is_down() -> None:
+    document = with_appliance("sn-f1") | {"client": scenario("vpn")["client"]}
+    document["snapshot"] |= {name: scenario("vpn")["snapshot"][name] for name in ("VpnGateways", "VpnConnections")}
+    lose_tunnels(document)
+    admit_only(document, SITE)
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(ANYWHERE, "tgw-1"))
+    row(document, "RouteTables", "rtb-sn-f1")["Routes"][-1:] = [route("10.0.0.0/8", "tgw-1"), route(ANYWHERE, "igw-1")]
+    assert as_collected(document).verdict == "blocked"
+
+
 def test_the_dead_vpn_behind_a_firewall_is_named_once() -> None:
     document = firewall_before_vpn()
     lose_tunnels(document)

@@ -51,6 +51,8 @@ def _judge_tunnel_to_site(path: PacketPath, vpc_id: str, route: Route) -> Tunnel
     is_default = _is_default(route, path.destination.address)
     if any(_is_as_narrow(choice, route) for choice in _choices(path, other_tables, _GATEWAYS)):
         return Tunnel.NEEDS_OWN_ROUTE if is_default else Tunnel.RULED_OUT
+    if is_default and Serves.UNKNOWN in answers:  # the appliance need not be in the HSM's VPC
+        return Tunnel.NEEDS_OWN_ROUTE
     gateway_ids = {choice.route.target for choice in _choices(path, own_tables, _GATEWAYS)}
     if is_default:
         gateway_ids |= set(_attached_gateway_ids(path, vpc_id))
