@@ -20,7 +20,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, certificate_steps
-from hsmctl.access.reach_check import with_check_of_deletion
+from hsmctl.access.reach_check import missed_hsm_ids, with_check_of_deletion
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
 from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
@@ -654,14 +654,17 @@ def _with_stale_host_warnings(plan: Plan, cluster: Cluster, hosts: _ClassifiedHo
 
     Stranded hosts are also named in the title, which the operator confirms. A new HSM that is created at a given
     address (`reused_addresses`) makes that address valid, and such a plan has no warning about merely outdated hosts.
+    An address that a host does not reach is not valid for it.
     """
     if _keeps_size(plan):
         return plan
-    kept_addresses = _addresses(_remaining_hsms(cluster, _deleted_ids(plan)))
     reused_addresses = {creation.address for creation in _creations(plan) if creation.address}
     stranded = []
     if existing_hsms(cluster):  # else it depends on which of the old addresses AWS gives back
-        stranded = _stranded_hosts(hosts, kept_addresses | reused_addresses)
+        for host in hosts.entries:
+            reached_hsms = _remaining_hsms(cluster, {*_deleted_ids(plan), *missed_hsm_ids(plan, host)})
+            if host in _stranded_hosts(hosts, _addresses(reached_hsms) | reused_addresses):
+                stranded.append(host)
     outdated = [host for host in hosts.serving if host not in stranded]
     if outdated and not reused_addresses:
         plan = _with_warnings(

@@ -10,11 +10,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from itertools import takewhile
 
 from hsmctl.aws.cluster import Cluster, HsmState
-from hsmctl.base.command import Command
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook
 from hsmctl.change.rules.inputs import Inputs
@@ -53,6 +51,8 @@ class _ReachInputs(Inputs):
     """The clients that reached two HSMs before the plan added one."""
     outage_reason: str | None = None
     """What the operator has given for `--allow-outage`, even if no check needed that."""
+    missed: tuple[str, ...] | None = None
+    """CLIENT=HSM for each working HSM that a client did not reach, although it may have reached another."""
 
 
 class ReachCheck(Service):
@@ -60,7 +60,8 @@ class ReachCheck(Service):
 
     def blocked_zones(self, cluster: Cluster) -> Mapping[str, int]:
         """Count for each zone the clients that could not reach a new HSM there."""
-        return Counter(zone for path in self._paths_to_all_zones(cluster) for zone in path.blocked_zones)
+        paths = self.use(ClientPathReader).paths_to_all_zones(cluster)
+        return Counter(zone for path in paths for zone in path.blocked_zones)
 
     def add_reach_check(self, plan: Plan, waivers: Waivers) -> Plan:
         """Add the check to each deletion of the plan, and a warning for each new HSM that a client cannot reach.
@@ -77,11 +78,14 @@ class ReachCheck(Service):
         if not new_zones and not any(_needs_check(cluster, _leaving_hsm_ids(step, plan), ()) for step in plan.steps):
             return plan
         if new_zones:
-            paths = self._paths_to_all_zones(cluster)
+            paths = self.use(ClientPathReader).paths_to_all_zones(cluster)
         else:
             paths = self.use(ClientPathReader).read_paths(cluster)
-        plan = replace(plan, warnings=(*plan.warnings, *_zone_warnings(cluster, paths, sorted({*new_zones}))))
         leaving = tuple(deletion.hsm for deletion in hsm_deletions(plan.steps))
+        hsm_zones = [*new_zones, *(hsm.zone for hsm in existing_hsms(cluster))]
+        grows_in_one_zone = not leaving and len(hsm_zones) > 1 and len({*hsm_zones}) == 1
+        warnings = _zone_warnings(paths, sorted(cluster.subnets if grows_in_one_zone else {*new_zones}))
+        plan = replace(plan, warnings=(*plan.warnings, *warnings))
         zones = _new_zones(takewhile(lambda step: not _leaving_hsm_ids(step, plan), plan.steps))
         if not paths or not _needs_check(cluster, leaving, zones):
             return plan
@@ -91,6 +95,7 @@ class ReachCheck(Service):
             leaving=leaving,
             had_two=tuple(path.client for path in paths if path.may_have_two) if zones else None,
             outage_reason=waivers.get(SafetyCheck.SIZE),
+            missed=tuple(f"{path.client}={hsm_id}" for path in paths for hsm_id in path.missed_ids) or None,
         )
         check = self._check(cluster, paths, inputs, life, new_zones=zones)
         if check.waiver == NO_HSM_WAIVER:
@@ -105,11 +110,6 @@ class ReachCheck(Service):
         return playbook.with_required_check(
             ClusterAction.DELETE_HSM, SafetyCheck.REACH, self._recheck, _add_missing_check
         )
-
-    def _paths_to_all_zones(self, cluster: Cluster) -> list[ClientPath]:
-        """Read the clients' paths to every zone of the cluster, once for the choice of zones and for the check."""
-        read = partial(self.use(ClientPathReader).read_paths, cluster, cluster.subnets)
-        return self.account.read_once(("paths to all zones", cluster.cluster_id), read)
 
     def _recheck(self, planned: Precondition, results: StepResults) -> Precondition:
         """Repeat the check with the HSMs and paths as they are now; those that earlier steps have created exist.
@@ -197,6 +197,13 @@ class ReachCheck(Service):
         }
 
 
+def missed_hsm_ids(plan: Plan, client: str) -> set[str]:
+    """Return the HSMs that a client did not reach when the plan's deletions were checked."""
+    checks = (check for check in plan.checks if check.key == SafetyCheck.REACH)
+    pairs = (pair.rpartition("=") for check in checks for pair in _ReachInputs.of(check.inputs).missed or ())
+    return {hsm_id for name, _, hsm_id in pairs if name == client}
+
+
 def with_check_of_deletion(step: Step, plan: Plan) -> Step:
     """Return a step that takes addresses from the hosts, with the check of the plan's first deletion."""
     if any(check.key == SafetyCheck.REACH for check in step.preconditions):
@@ -233,14 +240,17 @@ def _new_zones(steps: Iterable[Step]) -> list[str]:
     return [creation.zone for creation in creations if not creation.address]
 
 
-def _zone_warnings(cluster: Cluster, paths: Sequence[ClientPath], zones: Sequence[str]) -> Iterator[str]:
+def _zone_warnings(paths: Sequence[ClientPath], zones: Sequence[str]) -> Iterator[str]:
     for zone in zones:
         if blocked_paths := [path for path in paths if zone in path.blocked_zones]:
-            first_path = blocked_paths[0]
             names = list_names([path.client for path in blocked_paths])
-            explain = Command("net explain", cluster=cluster.cluster_id, options={"--client": first_path.client})
-            why = first_path.blocked_zones[zone]
-            yield f"{names} will not reach a new HSM in {zone}: {why}; for the fix see " + explain
+            first_path = blocked_paths[0]
+            way = first_path.blocked_zones[zone]
+            warning = f"{names} will not reach a new HSM in {zone}: {way.why}"
+            if way.fix:
+                yield f"{warning}; to open the path of {first_path.client}: " + way.fix
+            else:
+                yield warning
 
 
 def _with_check(step: Step, plan: Plan, check: Precondition, inputs: _ReachInputs) -> Step:

@@ -257,6 +257,12 @@ def is_refused_as_sent(error: HsmctlError) -> bool:
     return isinstance(error, CloudHsmRefusal)
 
 
+def is_service_error(error: HsmctlError) -> bool:
+    """Return whether CloudHSM has rejected a change without calling it invalid, so that the cause may pass."""
+    answer = getattr(error.__cause__, "response", None) or {}
+    return is_refused_as_sent(error) and answer.get("Error", {}).get("Code") == _SERVICE_ERROR
+
+
 def http_status(error: HsmctlError) -> int | None:
     """Return the status of the answer behind an error from `aws_errors`; None if AWS has not answered."""
     answer = getattr(error.__cause__, "response", None) or {}

@@ -57,10 +57,16 @@ from hsmctl.cluster.rules.hsm_steps import (
     with_final_size,
     with_old_addresses,
 )
-from hsmctl.cluster.rules.orders import HELD_FOR_KEYS, UnansweredOrder, unanswered_orders, was_last_order_unanswered
+from hsmctl.cluster.rules.orders import (
+    FOLLOWS_FAILURE,
+    HELD_FOR_KEYS,
+    UnansweredOrder,
+    has_last_order_failed,
+    unanswered_orders,
+)
 from hsmctl.cluster.rules.parking import address_advice, old_addresses
 from hsmctl.cluster.rules.safety_checks import Removal, existing_hsms, has_keys, has_keys_on_hsms, newest_ready
-from hsmctl.cluster.rules.scale import balanced_counts, hsm_counts, scale_change
+from hsmctl.cluster.rules.scale import ZoneChoice, balanced_counts, hsm_counts, scale_change
 from hsmctl.cluster.rules.staying import HsmLife, failed_hsm_ids, staying_hsms
 from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
@@ -83,7 +89,6 @@ _NO_SIGN_OF_LIFE = (
     "nothing shows that the HSMs work, and keys are lost if they do not: "
     "no client host tells, and CloudWatch has no recent metric"
 )
-_FOLLOWS_FAILURE = "follows_failure"
 _TIME_LIMIT = timedelta(hours=1)
 _REPLACED_WITHIN = timedelta(minutes=10)
 """How long to wait for the replacement of an HSM that disappeared; AWS documents no figure."""
@@ -355,6 +360,8 @@ class Hsms(Service):
         failed_count = 0
         if leaving:
             failed_count = len(failed_hsm_ids(cluster, life.failed_ids) - {hsm.hsm_id for hsm in leaving})
+        if zone := _only_zone_after_failure(cluster, steps, leaving, life):
+            warnings.append(f"all working HSMs will be in {zone}, so an outage there would stop every client")
         if total - len(leaving) - failed_count == 1 and has_keys(cluster):
             warnings.append(ONE_HSM_WARNING)
         cost = self._cost_change_text(joining - len(leaving))
@@ -392,10 +399,8 @@ class Hsms(Service):
             "known_hsms": " ".join(hsm.hsm_id for hsm in hsms if hsm.zone == zone),
             "cluster_hsms": " ".join(hsm.hsm_id for hsm in hsms),
         }
-        if was_last_order_unanswered(
-            results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()
-        ):
-            before[_FOLLOWS_FAILURE] = "yes"
+        if has_last_order_failed(results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()):
+            before[FOLLOWS_FAILURE] = "yes"
         if self._is_held_for_keys(results["cluster_id"]):
             before[HELD_FOR_KEYS] = "yes"
         return before
@@ -421,7 +426,7 @@ class Hsms(Service):
     ) -> Wait[StepResults]:
         """Call CreateHsm, and once more if that has surely brought no HSM.
 
-        A second refusal gives up the address from before parking, or else the zone.
+        A second refusal gives up the address from before parking, and then the zone, unless it may be a short one.
         """
         cluster = self.account.cluster(results["cluster_id"])
         if creation.needed_for:
@@ -444,6 +449,9 @@ class Hsms(Service):
                 was_refused |= is_refused
                 was_throttled |= is_throttled
                 return (yield from self._order(creation, results, was_refused=was_refused, was_throttled=was_throttled))
+            is_repeated = FOLLOWS_FAILURE in results
+            if not (creation.address or is_repeated):
+                zones.check_first_failure(error, cluster, creation)
             if creation.old_address and zones.may_refuse_address(error, cluster):
                 yield f"AWS refused the order for {creation.old_address} ({error.why}); requesting any free address"
                 anywhere = replace(creation, old_address=None)
@@ -451,7 +459,7 @@ class Hsms(Service):
                 is_last = cluster.state is ClusterState.DEGRADED
                 return (yield from self._order(anywhere, results, was_refused=is_last, was_throttled=is_last))
             if not creation.address:
-                zones.check_failure(error, cluster, creation, is_repeated=_FOLLOWS_FAILURE in results)
+                zones.check_failure(error, cluster, creation, is_repeated=is_repeated)
             if isinstance(error, CloudHsmRefusal) and (yield from self._outlast_replacement(cluster)):
                 return (yield from self._order(creation, results))
             if is_not_accepted:
@@ -720,20 +728,13 @@ def wanted_counts(
     cluster: Cluster,
     total: int | None,
     per_zone: int | None,
-    preferred: Collection[str] = (),
-    blocked: Mapping[str, int] | None = None,
-    avoided: Collection[str] = (),
+    choice: ZoneChoice | None = None,
     unhealthy: Collection[str] = (),
 ) -> Mapping[str, int]:
     """Return the number of HSMs that each zone should have, for the option `--to` or `--per-az`.
 
     Raises UsageError if neither or both of `total` and `per_zone` are given. The other parameters apply only to
     `total`.
-
-    Args:
-        preferred: The zones that get an HSM first among otherwise equal zones.
-        blocked: By zone, the number of clients that cannot reach it.
-        avoided: The zones that get no additional HSM.
     """
     if (total is None) == (per_zone is None):
         raise UsageError("cluster scale", "give either --to or --per-az", "--to 4")
@@ -741,7 +742,8 @@ def wanted_counts(
         check_size(cluster, per_zone * len(cluster.subnets))
         return dict.fromkeys(cluster.subnets, per_zone)
     check_size(cluster, total or 0)
-    return balanced_counts(cluster, total or 0, preferred, blocked, avoided, unhealthy)
+    choice = choice or ZoneChoice()
+    return balanced_counts(cluster, total or 0, choice.preferred, choice.blocked, choice.avoided, unhealthy)
 
 
 def check_size(cluster: Cluster, total: int) -> None:
@@ -749,6 +751,17 @@ def check_size(cluster: Cluster, total: int) -> None:
     if total > max(_HIGHEST_PUBLISHED_MAX, len(cluster.hsms)):
         why = f"AWS allows at most {DOCUMENTED_MAX_HSMS} in a cluster"
         raise Conflict(f"{cluster.cluster_id} cannot have {total} HSMs", why, "ask for fewer HSMs")
+
+
+def _only_zone_after_failure(cluster: Cluster, steps: Sequence[Step], leaving: Sequence[Hsm], life: HsmLife) -> str:
+    """Return the one zone that is left if failed HSMs of others are deleted, which no check refuses; else nothing."""
+    leaving_ids = {hsm.hsm_id for hsm in leaving}
+    if not leaving_ids or not leaving_ids <= failed_hsm_ids(cluster, life.failed_ids):
+        return ""
+    zones = {hsm.zone for hsm in staying_hsms(cluster, (), life.failed_ids)}
+    zones.update(hsm.zone for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS)
+    zones.update(HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM)
+    return min(zones) if len(zones) == 1 and any(hsm.zone not in zones for hsm in leaving) else ""
 
 
 def _without_advice_to_buy(check: Precondition) -> Precondition:

@@ -1,25 +1,31 @@
-"""Finds the Availability Zones in which AWS will probably not create an HSM.
+"""Finds the Availability Zones in which AWS will probably not create an HSM, or no client would reach it.
 
 Some zones have no CloudHSM, yet AWS accepts a subnet there. Before a plan is made, `HsmZones.doubts` names such zones
-from AWS's list and from recent failures in the journal, so that the plan avoids them or warns. After a second
-failed CreateHsm, `check_failure` ends the operation and suggests another zone.
+from AWS's list and from recent failures in the journal, so that the plan avoids them or warns.
+
+`check_failure` gives up a zone. One that has an HSM, or had one before parking, is worth more than a short disturbance.
+So `check_first_failure` keeps it, and the old address, until a later command or resume fails there too.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
+from dataclasses import replace
 from http import HTTPStatus
 
 from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
-from hsmctl.aws.errors import http_status, is_refused_as_sent
+from hsmctl.aws.errors import http_status, is_refused_as_sent, is_service_error
 from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.errors import HsmctlError
 from hsmctl.change.rules.client_options import ALLOW_STALE
 from hsmctl.change.rules.operation import FailedUnanswered, OperationFailed
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
 from hsmctl.cluster.rules.hsm_steps import HsmCreation
+from hsmctl.cluster.rules.orders import REFUSED_ONCE
+from hsmctl.cluster.rules.parking import old_addresses
 from hsmctl.cluster.rules.safety_checks import existing_hsms
-from hsmctl.cluster.rules.scale import emptiest_zones
+from hsmctl.cluster.rules.scale import ZoneChoice, emptiest_zones
 from hsmctl.cluster.rules.zone_doubts import ZoneDoubts, zone_doubts
 from hsmctl.connection import Service
 
@@ -44,6 +50,50 @@ class HsmZones(Service):
             cluster, self.unlisted_zones(cluster.subnets), self.connection.operations.current(), self.clock.now()
         )
 
+    def choice(self, cluster: Cluster) -> ZoneChoice:
+        """Return what decides where the cluster grows. A zone is avoided if no client with a `source` reaches it.
+
+        That does not hold for those that a parked cluster had, nor if it would leave no zone.
+        """
+        from hsmctl.net.client_paths import ClientPathReader  # slow to import
+
+        paths = [path for path in self.use(ClientPathReader).paths_to_all_zones(cluster) if path.has_source]
+        blocked = Counter(zone for path in paths for zone in path.blocked_zones)
+        former_zones = old_addresses(cluster, self.connection.operations.current()).keys()
+        choice = ZoneChoice(preferred=former_zones, blocked=blocked, avoided=self.doubts(cluster).avoided)
+        unreached = {zone for zone, count in blocked.items() if count == len(paths)}
+        if not existing_hsms(cluster):
+            unreached -= former_zones
+        if unreached.union(choice.avoided).issuperset(cluster.subnets):
+            return choice
+        return replace(choice, avoided=unreached.union(choice.avoided))
+
+    def check_first_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation) -> None:
+        """Advise another try if AWS has failed in a zone that has an HSM, or had one before parking.
+
+        After a service error, raises OperationFailed, so that neither way on is blocked by an open operation. After an
+        internal failure the HSM may still come, so only the hint of that error grows.
+        """
+        zone = creation.zone
+        former_zones = old_addresses(before, self.connection.operations.current())
+        has_worked = zone in former_zones or any(not hsm.creation_failed for hsm in existing_hsms(before, zone))
+        may_pass = is_service_error(error) or _is_unanswered(error)
+        if not (has_worked and may_pass and self._accepts_hsm(before, may_be_degraded=True)):
+            return
+        addition = self._addition_elsewhere(before, creation) if len(before.subnets) > 1 else ""
+        if _is_unanswered(error):
+            if addition:
+                error.hint += "; for another AZ, abandon the operation and run " + addition
+            return
+        fix = "run the command again in a minute"
+        if creation.needed_for:
+            options = {"--repair": True, **_client_options(creation)}
+            repair = Command("hsm replace", creation.needed_for, cluster=before.cluster_id, options=options)
+            fix = "try again in a minute: " + repair
+        if addition:
+            fix += "; or use another AZ: " + addition
+        raise OperationFailed(f"{REFUSED_ONCE} in {zone}", error.why, fix) from error.__cause__
+
     def may_refuse_address(self, error: HsmctlError, before: Cluster) -> bool:
         """Return whether an order's address can explain its refusal; `before` was read before the order."""
         return is_refused_as_sent(error) and self._accepts_hsm(before, may_be_degraded=True)
@@ -56,10 +106,10 @@ class HsmZones(Service):
 
         Args:
             before: The cluster as it was read before the request.
-            is_repeated: Whether the previous order in that zone was unanswered too.
+            is_repeated: Whether the previous order in that zone has failed too.
         """
         zone = creation.zone
-        is_unanswered = (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
+        is_unanswered = _is_unanswered(error)
         if is_unanswered:
             is_zone_at_fault = is_repeated and self._accepts_hsm(before, may_be_degraded=True)
         else:
@@ -69,14 +119,7 @@ class HsmZones(Service):
         lacks_cloudhsm = not is_unanswered and (not existing_hsms(before, zone) or zone in error.why)
         why = "may have no CloudHSM" if lacks_cloudhsm else "may be out of service"
         fix = f"that AZ {why}; cluster up and scale use the others when you run them again. For one HSM: "
-        options: dict[str, OptionValue] = {
-            "--zone": self._other_zone(before, zone),
-            "--allow-degraded": creation.reason or "",
-            "--update-clients": creation.updates_clients,
-            "--no-update-clients": creation.skips_clients,
-            ALLOW_STALE: creation.stale_reason or "",
-        }
-        fix += Command("hsm add", cluster=before.cluster_id, options=options)
+        fix += self._addition_elsewhere(before, creation)
         if is_unanswered:
             raise FailedUnanswered(f"cloudhsm:CreateHsm failed again in {zone}", error.why, fix) from error
         raise OperationFailed(f"cloudhsm:CreateHsm refused in {zone}", error.why, fix) from error
@@ -86,10 +129,26 @@ class HsmZones(Service):
         clusters = (before, self.account.cluster(before.cluster_id))
         return all(_is_ready_for_order(cluster, may_be_degraded=may_be_degraded) for cluster in clusters)
 
-    def _other_zone(self, cluster: Cluster, failed_zone: str) -> str:
-        reasons = {zone: reason for zone, reason in self.doubts(cluster).reasons.items() if zone != failed_zone}
-        (zone,) = emptiest_zones(cluster, 1, avoided=ZoneDoubts(cluster, {**reasons, failed_zone: ""}).avoided)
-        return zone
+    def _addition_elsewhere(self, cluster: Cluster, creation: HsmCreation) -> Command:
+        """Return the command that adds the HSM in the best other zone."""
+        reasons = {zone: reason for zone, reason in self.doubts(cluster).reasons.items() if zone != creation.zone}
+        avoided = ZoneDoubts(cluster, {**reasons, creation.zone: ""}).avoided
+        (zone,) = emptiest_zones(cluster, 1, blocked=self.choice(cluster).blocked, avoided=avoided)
+        reason = f"replacing {creation.needed_for}" if creation.needed_for else creation.reason or ""
+        options = {"--zone": zone, "--allow-degraded": reason, **_client_options(creation)}
+        return Command("hsm add", cluster=cluster.cluster_id, options=options)
+
+
+def _client_options(creation: HsmCreation) -> dict[str, OptionValue]:
+    return {
+        "--update-clients": creation.updates_clients,
+        "--no-update-clients": creation.skips_clients,
+        ALLOW_STALE: creation.stale_reason or "",
+    }
+
+
+def _is_unanswered(error: HsmctlError) -> bool:
+    return (http_status(error) or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def _is_ready_for_order(cluster: Cluster, *, may_be_degraded: bool) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.errors import HsmctlError
@@ -63,8 +64,8 @@ class ClientPathReader(Service):
                     hsm_id: _summarize_path(_pairs_of(pairs, client, hsm_id), unknown_path) for hsm_id in paths_by_hsm
                 }
                 for zone, subnet_id in subnets.items():
-                    if why := _why_blocked(_pairs_of(pairs, client, subnet_id)):
-                        blocked_zones[zone] = why
+                    if obstacle := _obstacle(_pairs_of(pairs, client, subnet_id)):
+                        blocked_zones[zone] = obstacle
             for probe in failed_probes:
                 hsm_id = successors[probe].hsm_id if probe in successors else probe.hsm_id
                 if probe.client == entry.name and hsm_id in paths_by_hsm and not paths_by_hsm[hsm_id].is_blocked:
@@ -81,6 +82,11 @@ class ClientPathReader(Service):
                 )
             )
         return paths
+
+    def paths_to_all_zones(self, cluster: Cluster) -> list[ClientPath]:
+        """Like `read_paths` for every zone, but read only once for the choice of zones and the checks of a plan."""
+        read = partial(self.read_paths, cluster, cluster.subnets)
+        return self.account.read_once(("paths to all zones", cluster.cluster_id), read)
 
     def blocked_clients(self, cluster: Cluster) -> set[str]:
         """Return the clients that the configuration keeps from an HSM. A probe also fails if that HSM is dead."""
@@ -142,14 +148,15 @@ def _summarize_path(pairs: Sequence[PairResult], unknown_path: PathToHsm) -> Pat
     return replace(unknown_path, why=unknown_path.why or unknown_reason.removesuffix("."))
 
 
-def _why_blocked(pairs: Sequence[PairResult]) -> str:
-    """Return what blocks the path to a subnet; empty if nothing is known to block it.
+def _obstacle(pairs: Sequence[PairResult]) -> PathToHsm | None:
+    """Return what blocks the path to a subnet; None if nothing is known to block it.
 
     Findings about the HSM itself or its security group (`NOT_ON_THE_WAY`) do not count, because that HSM does not exist
     yet.
     """
     findings = (finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY)
-    return next((finding.sentence.removesuffix(".") for finding in findings if finding.blocks), "")
+    finding = next((finding for finding in findings if finding.blocks), None)
+    return finding and PathToHsm(NetVerdict.BLOCKED, finding.sentence.removesuffix("."), fix=finding.fix)
 
 
 def _path_from_failed_probe(probe: PastProbe) -> PathToHsm:

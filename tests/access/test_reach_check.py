@@ -12,15 +12,17 @@ from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import HOUR, MINUTE
 from support.net.probing_host import ProbingHost
 from support.state.remembered import keep
-from support.world import CLUSTER, HSMS, NOW, SilentNetwork
+from support.world import CLUSTER, HSMS, NOW, ZONES, SilentNetwork
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.access.reach_check import ReachCheck
 from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.errors import Conflict, Denied, ExitCode
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.probe import ProbeAnswer, ProbeResult
+from hsmctl.net.client_paths import ClientPathReader
 from hsmctl.net.rules.aws_query import NetworkFailure, NetworkKind
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.last_path import ClientPath, PathToHsm, no_client_cut_off, with_connections
@@ -161,6 +163,71 @@ def test_a_zone_that_a_client_cannot_reach_gets_a_warning(world):
     ran = planned(world, "hsm add --zone us-east-1c")
     assert ran.code == ExitCode.OK
     assert "warning: app1 will not reach a new HSM in us-east-1c" in ran.out
+    assert "aws ec2 modify-transit-gateway-vpc-attachment" in ran.out
+
+
+def two_reached_hsms(world):
+    """The third zone, which the client does not reach, is the only empty one."""
+    cluster = world.plane.held[CLUSTER]
+    reached, blocked = cluster.hsms
+    subnets = {reached.zone: reached.subnet_id, "us-east-1b": "sn-h2", blocked.zone: blocked.subnet_id}
+    other = next(hsm for hsm in healthy().plane.held[CLUSTER].hsms if hsm.hsm_id == OTHER)
+    world.plane.held[CLUSTER] = replace(cluster, subnets=subnets, hsms=(reached, other))
+
+
+def test_growth_avoids_a_zone_that_no_client_reaches(world):
+    two_reached_hsms(world)
+    assert "create an HSM in us-east-1a" in planned(world, "cluster scale --to 3").out
+
+
+def test_a_client_without_a_source_does_not_speak_for_a_zone(world):
+    two_reached_hsms(world)
+    context = replace(world.context, clients=(*world.context.clients, ClientEntry(name="app2", host="app2")))
+    assert "in us-east-1a" in hsmctl(world, "cluster", "scale", "--to", "3", "--dry-run", context=context).out
+
+
+@pytest.mark.parametrize(
+    ("blocked", "zone"),
+    [
+        pytest.param(("c", "c"), "a", id="all clients"),
+        pytest.param(("c", ""), "c", id="only some"),
+        pytest.param(("abc", "abc"), "c", id="all from every zone"),
+    ],
+)
+def test_the_zone_of_a_third_hsm_if_clients_are_blocked(blocked, zone):
+    with site_of(2) as site:
+        block_zones(site, blocked)
+        assert f"create an HSM in {ZONES['abc'.index(zone)]}" in site.run("cluster scale orders --to 3 --dry-run").out
+
+
+def test_a_cluster_that_grows_in_one_zone_says_what_blocks_the_others():
+    with site_of(1) as site:
+        block_zones(site, ("bc", "bc"))
+        assert f"will not reach a new HSM in {ZONES[1]}" in site.run("cluster scale orders --to 2 --dry-run").out
+
+
+@pytest.mark.parametrize("blocked", [("a", "a"), ("a", "")])
+@pytest.mark.parametrize("line", ["cluster scale orders --to 2", "hsm add orders --count 2"])
+def test_a_parked_cluster_comes_back_in_its_zones(line, blocked):
+    with site_of(2) as site:
+        assert site.run("cluster scale orders --to 0 --allow-outage night").code == ExitCode.OK
+        block_zones(site, blocked)
+        site.run(line)
+        assert sorted(hsm.zone for hsm in site.team.cloud.held[site.cluster.cluster_id].hsms) == list(ZONES[:2])
+
+
+def block_zones(site, letters_by_client):
+    paths = [
+        ClientPath(client=client, ways={}, blocked_zones={ZONES["abc".index(letter)]: SHUT for letter in letters})
+        for client, letters in zip((FIRST_HOST, SECOND_HOST), letters_by_client, strict=True)
+    ]
+    usual = site.laptop.stand_in
+
+    def stand_in(connection):
+        usual(connection)
+        connection.use(ClientPathReader).paths_to_all_zones = lambda cluster: paths
+
+    site.laptop.stand_in = stand_in
 
 
 def reach_checks(world, context, hsm_id):
@@ -357,6 +424,13 @@ def test_a_deletion_without_an_update_tests_the_hosts_too():
     with site_of(2) as site:
         site.admit_only(0, 1)
         assert "would reach only one HSM" in site.run(f"hsm replace {site.first_ids[0]}").err
+
+
+def test_a_host_that_keeps_only_addresses_out_of_its_reach_is_called_stranded():
+    with site_of(2) as site:
+        site.admits = lambda hsm_id: hsm_id != site.first_ids[1]
+        planned = site.run(f"hsm replace {site.first_ids[0]} --dry-run")
+        assert f"warning: {SECOND_HOST} will have NO VALID HSM ADDRESS" in planned.out
 
 
 def test_a_replacement_is_no_hsm_that_a_host_had():

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.extended
 WORD = "4d5e6f"
 ADD = f"hsm add orders --zone {ZONES[0]}"
 UNPARK = "cluster scale orders --to 3"
+ANOTHER_ZONE = re.compile("; (or use|for) another AZ.*")
 ERRORS = [INTERNAL_FAILURE, SERVICE_ERROR, INVALID_REQUEST, "ThrottlingException"]
 
 
@@ -27,7 +28,13 @@ def repair(scene):
 
 
 def follow(scene, ran):
-    return follow_printed_steps(scene.run, scene.cloud.timeline.sleep, ran, WORD)
+    """Of two printed choices, the operator takes the first."""
+
+    def run(line):
+        ran = scene.run(line)
+        return replace(ran, err=ANOTHER_ZONE.sub("", ran.err))
+
+    return follow_printed_steps(run, scene.cloud.timeline.sleep, replace(ran, err=ANOTHER_ZONE.sub("", ran.err)), WORD)
 
 
 def zones(scene):
@@ -96,14 +103,114 @@ def test_one_failure_gives_up_no_address(code):
         assert addresses(scene) == old_addresses
 
 
-@pytest.mark.parametrize("code", ERRORS[1:3])
-def test_a_second_refusal_gives_up_the_address_but_not_the_zone(code):
+def test_an_invalid_request_gives_up_the_address_but_not_the_zone():
     with playing("plain") as scene:
         first_address, *_ = park(scene)
-        scene.cloud.order_errors = [code, code]
+        scene.cloud.order_errors = [INVALID_REQUEST, INVALID_REQUEST]
         assert scene.run(UNPARK).code == ExitCode.OK
         assert first_address not in addresses(scene)
         assert zones(scene) == list(ZONES)
+
+
+@pytest.mark.parametrize(
+    "codes", [[SERVICE_ERROR] * 2, [INTERNAL_FAILURE], [None, SERVICE_ERROR, SERVICE_ERROR]], ids=str
+)
+def test_the_failure_of_one_command_gives_up_no_address(codes):
+    with playing("plain") as scene:
+        old_addresses = park(scene)
+        scene.cloud.order_errors = list(codes)
+        assert scene.run(UNPARK).code != ExitCode.OK
+        if codes == [INTERNAL_FAILURE]:
+            abandon(scene)
+        assert scene.run(UNPARK).code == ExitCode.OK
+        assert addresses(scene) == old_addresses
+
+
+def test_the_second_command_that_fails_gives_up_the_address():
+    with playing("plain") as scene:
+        first_address, *_ = park(scene)
+        scene.cloud.order_errors = [SERVICE_ERROR] * 4
+        scene.run(UNPARK)
+        assert scene.run(UNPARK).code == ExitCode.OK
+        assert first_address not in addresses(scene)
+        assert zones(scene) == list(ZONES)
+
+
+def test_the_second_command_that_fails_gives_up_the_zone_too():
+    with playing("plain") as scene:
+        park(scene)
+        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        scene.run(UNPARK)
+        scene.run(UNPARK)
+        assert scene.run(UNPARK).code == ExitCode.OK
+        assert ZONES[0] not in zones(scene)
+
+
+def test_an_address_whose_order_got_no_answer_twice_is_given_up():
+    with playing("plain") as scene:
+        first_address, *_ = park(scene)
+        scene.cloud.order_errors = [INTERNAL_FAILURE] * 2
+        scene.run(UNPARK)
+        abandon(scene)
+        scene.run(UNPARK)
+        assert first_address not in scene.run(f"{ADD} --dry-run").out
+
+
+def test_a_short_disturbance_costs_a_repair_no_zone():
+    with playing("plain", is_dead) as scene:
+        scene.cloud.order_errors = [SERVICE_ERROR] * 2
+        assert f"try again in a minute: hsmctl hsm replace {scene.faulty} --repair" in repair(scene).err
+        assert repair(scene).code == ExitCode.OK
+        assert zones(scene) == list(ZONES)
+
+
+@pytest.mark.parametrize("code", [SERVICE_ERROR, INTERNAL_FAILURE])
+def test_the_first_hint_names_another_zone_whose_hsm_the_repair_then_uses(code):
+    with playing("plain", is_dead) as scene:
+        scene.cloud.zone_errors = {ZONES[0]: code}
+        failure = repair(scene)
+        if scene.cloud.open_operations:
+            abandon(scene)
+        assert paste_addition(scene, failure).code == ExitCode.OK
+        assert repair(scene).code == ExitCode.OK
+        assert zones(scene) == [ZONES[1], ZONES[1], ZONES[2]]
+
+
+def test_an_invalid_request_gives_up_a_zone_at_once():
+    with playing("plain", is_dead) as scene:
+        scene.cloud.order_errors = [INVALID_REQUEST] * 2
+        assert f"to buy it in {ZONES[1]} instead" in repair(scene).err
+
+
+def test_a_success_in_between_makes_the_next_failure_a_first_one():
+    with playing("plain") as scene:
+        scene.cloud.order_errors = [SERVICE_ERROR, SERVICE_ERROR, None, SERVICE_ERROR, SERVICE_ERROR]
+        scene.run(ADD)
+        scene.run(ADD)
+        assert "run the command again" in scene.run(ADD).err
+
+
+def test_a_zone_that_was_given_up_gets_no_new_first_failure():
+    with playing("plain") as scene:
+        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        scene.run(ADD)
+        scene.run(ADD)
+        assert "may be out of service" in scene.run(ADD).err
+
+
+@pytest.mark.parametrize(("zone_errors", "warns"), [({}, False), ({ZONES[0]: INVALID_REQUEST}, True)])
+def test_a_repair_warns_if_one_zone_will_remain(zone_errors, warns):
+    with playing("plain") as scene:
+        *_, last_id = scene.cluster.hsms
+        scene.run(f"hsm remove {last_id} --update-clients --confirm {WORD}")
+        held = scene.cloud.held[scene.cluster.cluster_id]
+        scene.cloud.held[held.cluster_id] = replace(held, subnets={zone: held.subnets[zone] for zone in ZONES[:2]})
+        is_dead(scene)
+        waits(10 * MINUTE)(scene)
+        scene.cloud.zone_errors = zone_errors
+        scene.run(f"{ADD} --allow-degraded test" + " --dry-run" * (not zone_errors))
+        planned = scene.run(f"{scene.repair_line} --dry-run")
+        assert (f"all working HSMs will be in {ZONES[1]}" in planned.out) == warns
 
 
 def come_back_degraded(scene):
@@ -233,6 +340,7 @@ def paste_addition(scene, printed):
 
 def is_refused_twice(scene, check):
     scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+    paste_addition(scene, scene.run(check))
     return paste_addition(scene, scene.run(check))
 
 
@@ -269,6 +377,7 @@ def test_status_buys_no_further_hsm_while_an_empty_zone_refuses():
         section = replace(scene.machine.context.cluster[scene.cluster.cluster_id], min_azs=3)
         scene.machine.context = replace(scene.machine.context, cluster={scene.cluster.cluster_id: section})
         scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        repair(scene)
         repair(scene)
         assert repair(scene).code == ExitCode.OK
         printed = scene.run("status orders").out

@@ -263,15 +263,10 @@ def scale(
         hsms = session.connection.use(Hsms)
         zones = session.connection.use(HsmZones)
         zones.read_ahead()
-        # Three things decide how --to spreads the HSMs. `blocked` counts for each zone the clients that could not reach
-        # it. In `avoided` zones AWS will probably create no HSM. Among equal zones, those come first that had HSMs
-        # before the cluster was scaled to 0 (`old_addresses`).
-        blocked = session.areas.blocked_zones(session.connection, selected) if total else {}
-        avoided = zones.doubts(selected).avoided
+        choice = zones.choice(selected) if total else None
         lifeless = hsms.lifeless_ids(selected, shrinks=total is not None and total < len(selected.hsms))
-        wanted = wanted_counts(selected, total, per_zone, hsms.old_addresses(selected), blocked, avoided, lifeless)
-        # The guards check that no HSM to be deleted has the last copy of a key, or is the only one that a client
-        # reaches.
+        wanted = wanted_counts(selected, total, per_zone, choice, lifeless)
+        # The guards check that no HSM to be deleted has the last copy of a key, or is needed by a client.
         if any(wanted.values()):
             scaling = hsms.plan_scale(selected, wanted, waivers)
         else:

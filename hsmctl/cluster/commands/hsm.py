@@ -92,11 +92,8 @@ def add_hsms(
         new_zones = zones
         if not zones:
             check_size(selected, len(existing_hsms(selected)) + (count or 1))
-            # `blocked` counts for each zone the clients that could not reach it; in `avoided` zones AWS will probably
-            # create no HSM.
-            blocked = session.areas.blocked_zones(connection, selected)
-            avoided = connection.use(HsmZones).doubts(selected).avoided
-            new_zones = emptiest_zones(selected, count or 1, hsms.old_addresses(selected), blocked, avoided)
+            choice = connection.use(HsmZones).choice(selected)
+            new_zones = emptiest_zones(selected, count or 1, choice.preferred, choice.blocked, choice.avoided)
         addition = hsms.plan_add(selected, new_zones, waivers, are_named=bool(zones))
         return session.areas.with_guards(connection, addition, waivers)
 

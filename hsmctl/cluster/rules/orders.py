@@ -1,7 +1,7 @@
 """Reads from the journal what has become of the orders of HSMs.
 
-An order has *failed* if AWS refused it, had an internal failure or gave no answer. In the last two cases it is
-*unanswered*: an HSM may still come of it, until the waiting time is over.
+An order has *failed* if AWS rejected it with a service error, had an internal failure or gave no answer. In the last
+two cases it is *unanswered*: an HSM may still come of it, until the waiting time is over.
 """
 
 from __future__ import annotations
@@ -19,6 +19,10 @@ from hsmctl.state.rules.roster import Roster
 
 FAILURE_COUNTS_FOR = timedelta(days=1)
 """For how long a failed order says something about the next; its cause may be temporary."""
+REFUSED_ONCE = "AWS has refused the new HSM"
+"""Begins the error of a first refusal, which gives up nothing. The journal stores it."""
+FOLLOWS_FAILURE = "follows_failure"
+"""What the order of an HSM records if the last one in its AZ has failed."""
 HELD_FOR_KEYS = "held_for_keys"
 """What the order of an HSM records if the cluster is on hold because its keys differ."""
 
@@ -47,13 +51,15 @@ def unanswered_orders(cluster_id: str, operations: Iterable[Operation]) -> Itera
             yield UnansweredOrder(zone=StepHsm.of(record.step.inputs).zone, sent_by=sent_by, known_ids=known_ids)
 
 
-def was_last_order_unanswered(cluster_id: str, zone: str, operations: Iterable[Operation], now: datetime) -> bool:
-    """Return whether the cluster's last order in that zone was unanswered, and not long ago."""
+def has_last_order_failed(cluster_id: str, zone: str, operations: Iterable[Operation], now: datetime) -> bool:
+    """Return whether the cluster's last order in that zone has failed, and not long ago."""
     orders = (record for _, record in _orders(cluster_id, operations))
     records = [record for record in orders if StepHsm.of(record.step.inputs).zone == zone]
-    if not records or records[-1].state is not StepState.UNCERTAIN or records[-1].failed_at is None:
+    if not records or records[-1].state is StepState.DONE or records[-1].failed_at is None:
         return False
-    return now - records[-1].failed_at <= FAILURE_COUNTS_FOR
+    last = records[-1]
+    has_failed = last.state is StepState.UNCERTAIN or last.error.startswith(REFUSED_ONCE)
+    return (has_failed or FOLLOWS_FAILURE in last.before) and now - records[-1].failed_at <= FAILURE_COUNTS_FOR
 
 
 def _orders(cluster_id: str, operations: Iterable[Operation]) -> Iterator[tuple[Operation, StepRecord]]:

@@ -15,11 +15,12 @@ from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, HsmSt
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.change.rules.inputs import Inputs
-from hsmctl.change.rules.operation import Operation, OperationState
+from hsmctl.change.rules.operation import Operation, OperationState, StepState
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import HsmCreation, HsmDeletion, hsm_deletions
 from hsmctl.cluster.rules.intended_size import IntendedSize
+from hsmctl.cluster.rules.orders import FOLLOWS_FAILURE
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.client_check import ClientState
 
@@ -158,14 +159,17 @@ def _awaits_first_hsm(operation: Operation, cluster: Cluster, now: datetime) -> 
 def old_addresses(cluster: Cluster, operations: Sequence[Operation]) -> Mapping[str, Sequence[str]]:
     """Return by zone the addresses from before the cluster was last parked, which new HSMs should ask for.
 
-    Each is asked for once, so that an address that AWS cannot give does not stop every attempt.
+    An address is asked for until its order has brought an HSM, or is the second that got no answer. So one that AWS
+    cannot give does not stop every attempt.
     """
     parking, later_operations = _last_parking(cluster.cluster_id, operations)
     if parking is None:
         return {}
-    used_addresses = {hsm.address for hsm in cluster.hsms} | {
-        creation.old_address for creation in _creations(later_operations)
-    }
+    used_addresses = {hsm.address for hsm in cluster.hsms}
+    for record in (record for operation in later_operations for record in operation.steps):
+        has_failed_again = record.changed and record.failed_at and FOLLOWS_FAILURE in record.before
+        if record.step.action == ClusterAction.CREATE_HSM and (record.state is StepState.DONE or has_failed_again):
+            used_addresses.add(HsmCreation.of(record.step.inputs).old_address)
     addresses_by_zone: dict[str, list[str]] = {}
     terms = parking_terms(parking.plan) or ParkingTerms(earlier_places=())
     for zone, address in dict.fromkeys([*terms.places, *((each.zone, each.address) for each in _deletions(parking))]):

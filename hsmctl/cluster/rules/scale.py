@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from hsmctl.aws.cluster import Cluster, Hsm
 from hsmctl.base.command import SAME_CLUSTER, Command
@@ -27,6 +27,18 @@ class ScaleChange:
     """The HSMs to remove, in the order of their deletion."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ZoneChoice:
+    """What decides where a cluster grows, apart from the HSMs that it has."""
+
+    preferred: Collection[str] = ()
+    """The zones with an unused address from before parking."""
+    blocked: Mapping[str, int] = field(default_factory=dict)
+    """By zone, the number of clients that cannot reach it."""
+    avoided: Collection[str] = ()
+    """The zones that get no new HSM."""
+
+
 def emptiest_zones(
     cluster: Cluster,
     count: int,
@@ -38,7 +50,8 @@ def emptiest_zones(
 
     Args:
         preferred: The zones that win among equally empty ones.
-        blocked: By zone, the number of clients that cannot reach it. Only the zones with the lowest number are used.
+        blocked: By zone, the number of clients that cannot reach it. Only the zones with the lowest number are used,
+            except that a parked cluster comes back in its `preferred` ones.
         avoided: The zones that get no HSM.
     """
     blocked_clients = Counter(blocked)
@@ -46,8 +59,14 @@ def emptiest_zones(
     zones = []
     if not counts:
         return ()
+
+    def rank(zone: str) -> tuple[int, int, bool, int, str]:
+        is_former = zone in preferred and not existing_hsms(cluster)
+        obstacles = 0 if is_former else blocked_clients[zone]
+        return obstacles, counts[zone], zone not in preferred, blocked_clients[zone], zone
+
     for _ in range(count):
-        zone = min(counts, key=lambda name: (blocked_clients[name], counts[name], name not in preferred, name))
+        zone = min(counts, key=rank)
         counts[zone] += 1
         zones.append(zone)
     return tuple(zones)
@@ -76,7 +95,7 @@ def balanced_counts(
 
     Args:
         preferred: The zones that get an HSM first among otherwise equal ones.
-        blocked: By zone, the number of clients that cannot reach it. A lower number ranks before `preferred`.
+        blocked: By zone, the number of clients that cannot reach it. A lower number breaks the remaining ties.
         avoided: The zones that get no more HSMs than they have.
     """
     counts = hsm_counts(cluster)
@@ -90,7 +109,7 @@ def balanced_counts(
     blocked_clients = Counter(blocked)
     fullest = sorted(
         counts,
-        key=lambda zone: (-counts[zone], -active_counts[zone], blocked_clients[zone], zone not in preferred, zone),
+        key=lambda zone: (-counts[zone], -active_counts[zone], zone not in preferred, blocked_clients[zone], zone),
     )
     usable_counts = Counter(hsm.zone for hsm in existing_hsms(cluster) if not hsm.creation_failed)
     sheds_failed = total < usable_counts.total() and bool(failed_hsm_ids(cluster, unhealthy))

@@ -17,12 +17,10 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.change.rules.operation import Operation, StepState
 from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
-from hsmctl.cluster.rules.orders import FAILURE_COUNTS_FOR
+from hsmctl.cluster.rules.orders import FAILURE_COUNTS_FOR, REFUSED_ONCE
 
 CHANGES_REFUSED = "AWS refuses the change for now"
 """Begins the error of a repair that no other zone can help. The journal stores it."""
-_REFUSED_ONCE = "AWS has refused the new HSM"
-"""Begins the error with which release 0.9.0 has stored a first refusal."""
 _CREATING = (ClusterAction.CREATE_HSM, ClusterAction.WAIT_HSM)
 
 
@@ -82,7 +80,7 @@ def zone_doubts(
             zone = ordered.zone
             if record.step.action not in _CREATING or zone not in cluster.subnets:
                 continue
-            blames_zone = bool(record.error) and not record.error.startswith((CHANGES_REFUSED, _REFUSED_ONCE))
+            blames_zone = bool(record.error) and not record.error.startswith((CHANGES_REFUSED, REFUSED_ONCE))
             error_closed_operation = blames_zone and record.error == operation.reason
             if record.state is StepState.DONE and ordered.name in record.found:
                 reasons.pop(zone, None)

@@ -29,6 +29,8 @@ class PathToHsm:
     verdict: NetVerdict
     """A degraded path counts as reachable."""
     why: str = ""
+    fix: str = ""
+    """The command that opens the path to a zone, which `net explain` cannot show before an HSM is there."""
     has_failed: bool = False
     """Whether the verdict is unknown because a read failed that may succeed next time."""
     is_from_memory: bool = False
@@ -55,8 +57,8 @@ class ClientPath:
     client: str
     ways: Mapping[str, PathToHsm]
     """The path to each HSM, by HSM id."""
-    blocked_zones: Mapping[str, str]
-    """The zones in which the client could not reach a new HSM, each with the reason."""
+    blocked_zones: Mapping[str, PathToHsm]
+    """The zones in which the client could not reach a new HSM, each with that path."""
     has_source: bool = True
     unchecked: str = ""
     """Why the client's network was not read completely; empty if it was, or if its host has connected."""
@@ -66,6 +68,12 @@ class ClientPath:
     def without(self, hsm_ids: Collection[str]) -> ClientPath:
         """Return the paths to the other HSMs."""
         return replace(self, ways={hsm_id: way for hsm_id, way in self.ways.items() if hsm_id not in hsm_ids})
+
+    @property
+    def missed_ids(self) -> list[str]:
+        """The HSMs that are out of its reach, unless all are."""
+        blocked_ids = [hsm_id for hsm_id, way in self.ways.items() if way.is_blocked]
+        return blocked_ids if len(blocked_ids) < len(self.ways) else []
 
     @property
     def may_have_two(self) -> bool:
@@ -219,7 +227,7 @@ def _path_to_new_hsm(path: ClientPath, zone: str) -> PathToHsm:
     If nothing is known to block it, it counts as open: it is checked again once the HSM exists.
     """
     if zone in path.blocked_zones:
-        return PathToHsm(NetVerdict.BLOCKED, path.blocked_zones[zone])
+        return path.blocked_zones[zone]
     if path.unchecked:
         return PathToHsm(NetVerdict.UNKNOWN, path.unchecked)
     return PathToHsm(NetVerdict.REACHABLE)
