@@ -155,8 +155,10 @@ def _obstacle(pairs: Sequence[PairResult]) -> PathToHsm | None:
     yet.
     """
     findings = (finding for pair in pairs for finding in pair.findings if finding.code not in NOT_ON_THE_WAY)
-    finding = next((finding for finding in findings if finding.blocks), None)
-    return finding and PathToHsm(NetVerdict.BLOCKED, finding.sentence.removesuffix("."), fix=finding.fix)
+    for finding in findings:
+        if finding.blocks:
+            return PathToHsm(NetVerdict.BLOCKED, finding.sentence.removesuffix("."), fix=finding.fix)
+    return None
 
 
 def _path_from_failed_probe(probe: PastProbe) -> PathToHsm:
