@@ -26,7 +26,15 @@ if TYPE_CHECKING:
 NOT_ENABLED = "the region is not enabled for this account"
 UNKNOWN_CREDENTIALS = "AWS does not recognize these credentials"
 
-DENIED = frozenset({"AccessDenied", "AccessDeniedException", "CloudHsmAccessDeniedException", "UnauthorizedOperation"})
+DENIED = frozenset(
+    {
+        "AccessDenied",
+        "AccessDeniedException",
+        "AuthorizationError",
+        "CloudHsmAccessDeniedException",
+        "UnauthorizedOperation",
+    }
+)
 EXPIRED = frozenset({"ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired"})
 EXPIRED_OR_SKEWED = "RequestExpired"
 """The code for a request with a wrong time. EC2 also uses it for expired credentials."""
@@ -92,6 +100,13 @@ _PROFILE_HINT = "correct the profile in ~/.aws/config"
 _REGION_HINT = "enable the region in the AWS console (Account, AWS Regions), or leave it out"
 _CREDENTIALS_HINT = "check the context's access key; for a profile: aws sso login, or aws configure"
 CONTROL_POLICY_HINT = "no IAM policy can allow it: ask your AWS organization's administrator, or use an allowed region"
+_HINTS_BY_POLICY = {
+    "service control policy": CONTROL_POLICY_HINT,
+    "resource control policy": "no IAM policy can allow it: ask your AWS organization's administrator",
+    "VPC endpoint policy": "no IAM policy can allow it: ask the network's owner to allow it in the endpoint's policy",
+    "permissions boundary": "ask the account's administrator to allow it in the permissions boundary of your role",
+}
+"""The next step for each kind of policy that AWS names in a denial, and that the caller's policies cannot override."""
 FIX = "hsmctl:fix"
 """The key under which `sign_in.py` adds a hint to AWS's error response: how to replace the refused credentials."""
 _TRANSIENT = ("Throttl", "TooManyRequests", "LimitExceeded", "Timeout", "Internal", "Unavailable", "Busy", "Concurrent")
@@ -188,6 +203,11 @@ def names_control_policy(message: str) -> bool:
     return "service control policy" in message.lower()
 
 
+def overriding_policy(message: str) -> str:
+    """Return the kind of policy that AWS blames for a denial, if allowing the action in IAM would not help."""
+    return next((kind for kind in _HINTS_BY_POLICY if kind.lower() in message.lower()), "")
+
+
 def _iam_hint(action: str) -> str:
     from hsmctl.aws.iam_policy import roles_allowing
 
@@ -201,8 +221,8 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     code = error.response["Error"]["Code"]
     why = error.response["Error"].get("Message", "").rstrip(".")
     metadata = error.response["ResponseMetadata"]
-    if code in DENIED and names_control_policy(why):
-        return IamDenial(f"{action} denied by a service control policy", why, CONTROL_POLICY_HINT)
+    if code in DENIED and (policy := overriding_policy(why)):
+        return IamDenial(f"{action} denied by a {policy}", why, _HINTS_BY_POLICY[policy])
     if code in DENIED:
         return IamDenial(f"{action} denied", why, _iam_hint(action))
     may_be_clock = code in (EXPIRED_OR_SKEWED, "AuthFailure")

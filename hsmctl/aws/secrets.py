@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from hsmctl.aws.control_plane import pages
-from hsmctl.aws.errors import DENIED, IamDenial, aws_errors, names_control_policy
+from hsmctl.aws.errors import DENIED, IamDenial, aws_errors, overriding_policy
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.base.command import AwsCommand, Command
 from hsmctl.base.errors import Conflict, Denied, UsageError
@@ -314,7 +314,7 @@ class AwsPassword:
                 why = error.response["Error"].get("Message", "").rstrip(".")
                 if code in (*_MISSING, *_EXISTS):
                     return None
-                if code in DENIED and names_control_policy(why):
+                if code in DENIED and overriding_policy(why):
                     raise
                 if code in _KMS_KEY_ERRORS or _KEY_DENIED.search(why):
                     raise Denied(self.says, why, _KEY_FIX) from error

@@ -26,8 +26,8 @@ from hsmctl.aws.errors import (
     UNKNOWN_KEY,
     aws_errors,
     convert_client_error,
-    names_control_policy,
     one_line,
+    overriding_policy,
 )
 from hsmctl.aws.mfa_codes import MFA_CODES
 from hsmctl.aws.profile_chain import ProfileChain
@@ -230,7 +230,7 @@ class SignIn(Credentials):
         if code == "ForbiddenException":
             hint = f"check sso_account_id and sso_role_name of profile {self._chain.source}"
             return Denied("IAM Identity Center denied the role", why, hint)
-        if code in DENIED and names_control_policy(why):
+        if code in DENIED and overriding_policy(why):
             return convert_client_error("sts:AssumeRole", error, self._chain.renewal)
         if code in DENIED and self._prompted_device:
             hint = "wait for the next code, as each works once; else check mfa_serial and the role's trust policy"

@@ -439,6 +439,19 @@ def test_a_denial_by_a_service_control_policy_is_called_that(cause, is_named) ->
     assert ("iam policy" not in caught.value.hint) is is_named
 
 
+@pytest.mark.parametrize("code", ["AccessDenied", "AuthorizationError"])
+@pytest.mark.parametrize("policy", ["resource control policy", "VPC endpoint policy", "permissions boundary"])
+def test_no_iam_policy_is_advised_against_one_that_overrides_it(code, policy) -> None:
+    answer = {
+        "Error": {"Code": code, "Message": f"Not authorized because no {policy} allows it"},
+        "ResponseMetadata": {},
+    }
+    with pytest.raises(IamDenial) as caught, aws_errors("sns:Publish"):
+        raise ClientError(answer, "Publish")
+    assert caught.value.what == f"sns:Publish denied by a {policy}"
+    assert "iam policy" not in caught.value.hint
+
+
 @pytest.mark.parametrize(
     ("endpoint", "service", "expected"),
     [
