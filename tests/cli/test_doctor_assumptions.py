@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from support.command_run import Ran, hsmctl
 from support.sync.applications import context_with_passwords, hold_keys, owned_key
 from support.world import ACCOUNT, CLUSTER, HSMS, World, aws_context
 
+from hsmctl.app.assumptions.aws import judge_metric_period
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Denied, ExitCode, Unreachable
 from hsmctl.base.manual_pages import MANUAL
@@ -149,3 +151,67 @@ def test_a_service_control_policy_is_not_called_iam(world: World, tmp_path: Path
     world.estate.keys_error = Denied("cloudwatch:GetMetricData denied", "an explicit deny in a service control policy")
     _, says = results(doctor(world, tmp_path))["permissions"]
     assert says == "IAM denies ec2:Describe; a service control policy denies cloudwatch:GetMetricData"
+
+
+def test_a_named_cluster_that_is_not_activated_is_tested_in_aws_only(world: World, tmp_path: Path) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.INITIALIZED)
+    found = results(doctor(world, tmp_path, "--cluster", CLUSTER, password="correct horse"))
+    assert found["metrics"][0] == "ok"
+    assert found["cli-keys"] == ("unknown", "not tested: the cluster is not activated")
+    assert world.consoles.cluster.attempts == []
+
+
+def test_missing_metrics_fail_nothing_before_the_activation(world: World, tmp_path: Path) -> None:
+    world.plane.held[CLUSTER] = replace(world.plane.held[CLUSTER], state=ClusterState.INITIALIZED)
+    del world.estate.others["HsmUsersAvailable"]
+    assert doctor(world, tmp_path, "--cluster", CLUSTER).code == ExitCode.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("minutes_ago", "level"),
+    [
+        ((19, 14, 9), "ok"),
+        ((3, 2, 1), "ok"),
+        ((14, 13, 2, 1), "warn"),
+        ((10, 9), "warn"),
+        ((12,), "warn"),
+        ((9,), "unknown"),
+    ],
+)
+def test_metrics_may_be_five_minutes_apart_and_five_minutes_late(world, minutes_ago, level):
+    now = world.clock.now()
+    assert judge_metric_period([[now - timedelta(minutes=minutes) for minutes in minutes_ago]], now).level == level
+
+
+@pytest.mark.parametrize(("hsms", "level"), [(HSMS, "ok"), (HSMS[:1], "unknown")])
+def test_the_audit_log_passes_only_if_every_hsm_has_a_stream(world, tmp_path, hsms, level):
+    log_entry(world, "CN_LOGOUT", "")
+    world.audit.logs |= dict.fromkeys(hsms, world.audit.logs[HSMS[0]])
+    assert results(doctor(world, tmp_path))["audit-log"][0] == level
+
+
+def test_single_commands_do_not_pass_without_a_login(world: World, tmp_path: Path) -> None:
+    assert results(doctor(world, tmp_path))["cli-single"][0] == "unknown"
+
+
+def test_the_copy_of_a_client_does_not_confirm_the_time_of_aws(world: World, tmp_path: Path) -> None:
+    log_entry(world, "CN_INSERT_MASKED_OBJECT_USER", "Priv/Secret Key Handle : 7")
+    world.audit.logs[HSMS[1]] = world.audit.logs[HSMS[0]]
+    log_entry(world, "CN_GENERATE_KEY", "Priv/Secret Key Handle : 7")
+    level, says = results(doctor(world, tmp_path))["key-sync-time"]
+    assert level == "unknown"
+    assert "only the copies of clients" in says
+
+
+@pytest.mark.parametrize(("minutes", "level"), [(5, "unknown"), (90, "bad")])
+def test_a_restored_cluster_must_not_stay_in_creation(world, tmp_path, minutes, level):
+    world.plane.stuck = True
+    world.plane.held["cluster-restored"] = replace(
+        world.plane.held[CLUSTER],
+        cluster_id="cluster-restored",
+        state=ClusterState.CREATE_IN_PROGRESS,
+        hsms=(),
+        source_backup_id="backup-1",
+        created=world.clock.now() - timedelta(minutes=minutes),
+    )
+    assert results(doctor(world, tmp_path))["restored-cluster"][0] == level

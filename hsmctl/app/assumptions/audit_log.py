@@ -81,6 +81,9 @@ class AuditLogAssumptions:
             fix = "after a login, run it again: " + Command("doctor", cluster=None)
             return not_tested(f"no HSM has logged anything for {elapsed_text(_PERIOD)}", fix)
         says = f"read {pluralize(len(entries), 'event')} in the expected format"
+        if silent_hsms := len(self._cluster.active_hsms) - len(hsm_ids):
+            says += f", but found no log stream for {silent_hsms} of {len(self._cluster.active_hsms)} HSMs"
+            return not_tested(says, "some minutes after a login, run it again: " + Command("doctor", cluster=None))
         if new_opcodes := join_matching(OPCODE, {entry.opcode for entry in entries} - OPCODES.keys()):
             says += f"; not decoded, shown by name only: {new_opcodes}"
         return holds(says)
@@ -128,9 +131,10 @@ class AuditLogAssumptions:
         return holds("CloudWatch Logs filters the entries, and returns the newest first")
 
     def _test_key_sync_time(self) -> Tested:
-        """Test that each new key in the samples reached another HSM within `SETTLED` (15 minutes).
+        """Look for a new key that reached another HSM later than `SETTLED` (15 minutes).
 
         One HSM logs the creation of a key, and another logs an `INSERT` with the same handle when it receives its copy.
+        That copy is the client's. AWS's own copies are not logged, so a quick one confirms nothing.
         """
         entries = [entry for entry in self.entries if entry.code == SUCCESS]
         if not entries:
@@ -145,7 +149,7 @@ class AuditLogAssumptions:
         says = f"the slowest of {pluralize(len(delays), 'new key')} reached another HSM after {elapsed_text(longest)}"
         if longest > SETTLED:
             return Tested(FindingLevel.WARN, says, BUG_REPORT)
-        return holds(says)
+        return not_tested(f"the logs show only the copies of clients, not those of AWS; {says}")
 
     def _read(self, hsm_id: str, search: LogSearch = EVERYTHING, most: int = PAGE) -> AuditLogEntries:
         return self._log.entries(self._cluster.cluster_id, hsm_id, self._since, self._until, search=search, most=most)

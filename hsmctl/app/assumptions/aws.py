@@ -7,7 +7,7 @@ They only read.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import pairwise
 
@@ -33,6 +33,12 @@ from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, USER_METRIC
 
 _METRICS = (KEY_METRIC, USER_METRIC, "HsmUnhealthy", "HsmSessionCount")
 _METRIC_SPAN = timedelta(minutes=15)
+_PERIOD_SPAN = timedelta(minutes=30)
+_LONGEST_PERIOD = timedelta(minutes=5)
+_LONGEST_DELAY = timedelta(minutes=5)
+_ROUNDING = timedelta(minutes=1)
+"""CloudWatch dates a value to the beginning of its minute."""
+_LONGEST_CREATION = timedelta(hours=1)
 _POLICY = Command("iam policy", "viewer", cluster=None)
 _RESTORED_STATES = (ClusterState.UNINITIALIZED, ClusterState.INITIALIZED, ClusterState.ACTIVE)
 
@@ -87,7 +93,7 @@ class AwsAssumptions:
             return _describe_denials(denials)
         if other_errors := [error for error in errors if not isinstance(error, Conflict)]:  # a log group may not exist
             raise other_errors[0]
-        return holds("IAM allows reading clusters, backups, metrics, logs, events, KMS and the VPC")
+        return holds("this role may read clusters, backups, metrics, logs, events, KMS and the VPC")
 
     def _read_network(self, kind: NetworkKind, by: SelectBy, value: str) -> None:
         """Read network resources from EC2 and discard them; raise an error if that fails."""
@@ -96,11 +102,9 @@ class AwsAssumptions:
         if isinstance(answer, NetworkFailure):
             raise (Denied if answer.denied else Unreachable)(answer.action, answer.why)
 
-    def _samples(self, metric: str) -> Samples:
+    def _samples(self, metric: str, span: timedelta = _METRIC_SPAN) -> Samples:
         """Return the recent values of a metric by HSM id, without the HSMs that have none."""
-        samples = self._connection.use(AwsMetrics).samples(
-            self._cluster.cluster_id, self._hsm_ids, metric, _METRIC_SPAN
-        )
+        samples = self._connection.use(AwsMetrics).samples(self._cluster.cluster_id, self._hsm_ids, metric, span)
         return {hsm: values for hsm, values in samples.items() if values}
 
     def _test_metrics(self) -> Tested:
@@ -112,22 +116,16 @@ class AwsAssumptions:
         ]
         if not gaps:
             return holds(f"every HSM reports all {len(_METRICS)} metrics")
+        if not self._cluster.state.in_service:
+            return not_tested("metrics are missing, and AWS may publish them only after the activation")
         level = FindingLevel.WARN if all(hsms_by_metric.values()) else FindingLevel.BAD
         says = f"no values in {elapsed_text(_METRIC_SPAN)} for {', '.join(gaps)}"
         return Tested(level, says, "if the HSMs are new, wait; otherwise: " + BUG_REPORT)
 
     def _test_metric_period(self) -> Tested:
-        """Test that key counts are at most five minutes apart and at most five minutes old."""
-        series = list(self._samples(KEY_METRIC).values())
-        intervals = [later.at - earlier.at for values in series for earlier, later in pairwise(values)]
-        if not intervals:
-            return not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
-        period = min(intervals)
-        delay = max(self._clock.now() - values[-1].at for values in series)
-        says = f"one value every {elapsed_text(period)}; the newest is {elapsed_text(delay)} old"
-        if max(period, delay) > timedelta(minutes=5):
-            return Tested(FindingLevel.WARN, says, BUG_REPORT)
-        return holds(says)
+        """Test that key counts are at most five minutes apart and at most five minutes late."""
+        series = self._samples(KEY_METRIC, _PERIOD_SPAN).values()
+        return judge_metric_period([[sample.at for sample in samples] for samples in series], self._clock.now())
 
     def _test_cloudtrail(self) -> Tested:
         """Test that CloudTrail's CreateHsm events name their cluster."""
@@ -161,14 +159,38 @@ class AwsAssumptions:
 
     def _test_restored_cluster(self) -> Tested:
         """Test that restored clusters without HSMs are in a state that hsmctl expects."""
-        transient_states = (ClusterState.CREATE_IN_PROGRESS, ClusterState.DELETE_IN_PROGRESS)
         clusters = self._connection.account.clusters()
-        states = {cluster.state for cluster in clusters if cluster.source_backup_id and not cluster.hsms}
-        states.difference_update(transient_states)
+        restored = [cluster for cluster in clusters if cluster.source_backup_id and not cluster.hsms]
+        states = {cluster.state for cluster in restored if not self._is_changing(cluster)}
         if not states:
             return not_tested("the region has no restored cluster without HSMs")
         says = f"a restored cluster without HSMs is {' or '.join(sorted(state.upper() for state in states))}"
         return holds(says) if states.issubset(_RESTORED_STATES) else wrong(says)
+
+    def _is_changing(self, cluster: Cluster) -> bool:
+        """Return whether a cluster is being deleted, or is being created for no longer than that should take."""
+        if cluster.state is ClusterState.CREATE_IN_PROGRESS:
+            return cluster.created is None or self._clock.now() - cluster.created < _LONGEST_CREATION
+        return cluster.state is ClusterState.DELETE_IN_PROGRESS
+
+
+def judge_metric_period(times_by_hsm: Sequence[Sequence[datetime]], now: datetime) -> Tested:
+    """Judge the times of each HSM's values, oldest first.
+
+    Just before the next value arrives, the newest is as old as the period and the delay together.
+    """
+    published = [times for times in times_by_hsm if times]
+    gaps = [later - earlier for times in published for earlier, later in pairwise(times)]
+    age = max((now - times[-1] for times in published), default=timedelta())
+    period = max(gaps, default=_LONGEST_PERIOD)
+    says = f"the newest value is {elapsed_text(age)} old"
+    if gaps:
+        says = f"values are at most {elapsed_text(period)} apart; {says}"
+    if period > _LONGEST_PERIOD + _ROUNDING or age > period + _LONGEST_DELAY + _ROUNDING:
+        return Tested(FindingLevel.WARN, says, BUG_REPORT)
+    if not gaps:
+        return not_tested(f"{KEY_METRIC} has too few values", "try again in a few minutes")
+    return holds(says)
 
 
 def _describe_denials(denials: Sequence[Denied]) -> Tested:

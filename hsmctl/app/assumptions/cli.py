@@ -175,7 +175,7 @@ class CliAssumptions:
             return wrong("a single command did not answer with the documented JSON")
         if has_logged_in:
             return holds("single commands answer, and take the PIN from their environment")
-        return holds("single commands answer; none was tried with a login")
+        return not_tested("single commands answer, but none was tried with a login")
 
     def _test_version(self) -> Tested:
         """Test that the installed release of cloudhsm-cli suits hsmctl and the HSM type."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 
 from hsmctl.app.assumptions.audit_log import AuditLogAssumptions
 from hsmctl.app.assumptions.aws import AwsAssumptions
@@ -30,7 +31,7 @@ _SECONDS_TO_PRINT = 1.0
 
 
 class Assumptions:
-    """All tests for one cluster, which must have an ACTIVE HSM."""
+    """All tests for one cluster, which must have an ACTIVE HSM. Before its activation only AWS's answers are tested."""
 
     def __init__(self, connection: Connection, cluster: Cluster) -> None:
         self._clock = connection.clock
@@ -43,7 +44,10 @@ class Assumptions:
     def run(self) -> dict[str, Tested]:
         """Return the result of each test, by the name of its assumption."""
         results = self._run_together(self._aws.tests())
-        sequential_tests = {**self.cli.tests(), **self._library.tests(), **self.audit_log.tests()}
+        client_tests = {**self.cli.tests(), **self._library.tests()}
+        if not self.cluster.state.in_service:
+            client_tests = dict.fromkeys(client_tests, partial(not_tested, "the cluster is not activated"))
+        sequential_tests = {**client_tests, **self.audit_log.tests()}
         # It comes last, because a refusal of its login would keep the other tests from logging in.
         sequential_tests["cli-single"] = sequential_tests.pop("cli-single")
         for name, test in sequential_tests.items():

@@ -99,7 +99,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     cloudhsm-cli and the PKCS#11 library. It only reads, uses no key, and logs in only with a stored password.
     Exit code 1: something is broken, a stored password cannot be read, or an assumption is wrong. That includes a
     command that cloudhsm-cli refuses, and an answer that hsmctl cannot read. Exit code 3: --assumptions or --cluster
-    was given, and no cluster could be tested.
+    was given, and no activated cluster could be tested.
 
     To check the configuration file in detail use `config check`, to test PKCS#11 mechanisms `token doctor`.
     """
@@ -118,7 +118,7 @@ def noun(session: Session, cluster: str | None, out: Path | None, *, repair: boo
     code = ExitCode.OK
     if any(finding.level is FindingLevel.BAD for finding in findings):
         code = ExitCode.NO
-    elif should_test and test_run is None and (assumptions or cluster):
+    elif should_test and (assumptions or cluster) and not (test_run and test_run.cluster.state.in_service):
         code = ExitCode.UNKNOWN
     warnings = ("this tested the lab, which proves nothing about AWS",) if test_run and session.names_lab else ()
     return session.show_local(VIEW, findings, code=code, warnings=warnings)
@@ -151,7 +151,7 @@ def _test_assumptions(session: Session, name: str | None) -> tuple[Assumptions |
     if not name:
         for warning in unmatched_sections(session.connection.context, clusters):
             session.out.say("warning: " + warning)
-    usable = [cluster for cluster in clusters if cluster.active_hsms and cluster.state.in_service]
+    usable = [cluster for cluster in clusters if cluster.active_hsms and (name or cluster.state.in_service)]
     if not usable:
         return None, {
             "all": Tested(

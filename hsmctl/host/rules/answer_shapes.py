@@ -138,6 +138,9 @@ _EXPECTED: Mapping[str, Mapping[str, _ExpectedMember]] = {
     },
 }
 """By command, the members below `data` that hsmctl relies on."""
+DOCUMENTED_MEMBERS = frozenset(
+    name for members in _EXPECTED.values() for path in members for name in path.replace(ITEM, "").split(".")
+)
 
 
 def differences(command: str, shape: Shape, *, with_optional: bool = False) -> Iterator[str]:
