@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from acceptance_run.account import AWS_ERRORS, Row, hsms_of, is_denial
-from acceptance_run.errors import StepFailed
-from acceptance_run.terminal import say
+from acceptance_run.account import AWS_ERRORS, Row, hsms_of, is_denial, is_outage
+from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.trial import CA, Trial
 from acceptance_run.waiting import MINUTE, attempts
 from hsmctl.base.text_format import pluralize
@@ -16,6 +16,8 @@ from hsmctl.base.text_format import pluralize
 _SECONDS = 60 * MINUTE
 _GROUP_SECONDS = 10 * MINUTE
 """How long a security group may stay in use by the interfaces of deleted HSMs."""
+_OUTAGE_SECONDS = 3 * MINUTE
+"""How long the last two parts wait for the host and for AWS, within the time that the deletions have left."""
 _GONE_BACKUPS = ("PENDING_DELETION", "DELETED")
 
 
@@ -50,19 +52,19 @@ class CleanUp:
 
     def run(self) -> None:
         """Clean up, say what is left, and close the record if nothing is."""
-        say(f"Cleaning up {self._record.cluster_name}")
+        self._trial.tell(f"Cleaning up {self._record.cluster_name}")
+        deadline = time.monotonic() + _SECONDS + _GROUP_SECONDS
         self._repeat(self._cluster_deletions, _SECONDS)
         self._repeat(self._group_deletions, _GROUP_SECONDS)
-        self._restore_host()
-        try:
-            self.left = self._read_left()
-        except AWS_ERRORS as error:
-            self._say_once(str(error))
+        for attempt in (self._try_to_restore_host, self._try_to_read_left):
+            for _ in attempts(min(_OUTAGE_SECONDS, deadline - time.monotonic())):
+                if attempt():
+                    break
         is_clean = self.left is not None and self.left.is_clean
         self._record.is_open = not is_clean or bool(self._record.host_files)
         self._record.save_if_possible()
         for line in self._describe_left():
-            say(line)
+            self._trial.tell(line)
 
     def _repeat(
         self, deletions: Callable[[], Iterator[tuple[str, Callable[[], object] | None]]], seconds: float
@@ -70,7 +72,7 @@ class CleanUp:
         """Send the deletions that are due until nothing remains but what IAM denies.
 
         `deletions` yields the id of everything that remains, with the request that deletes it, or None while AWS is at
-        work. Other errors may pass: AWS refuses many deletions for a while, and the owner can sign in again.
+        work. Other errors may pass: AWS refuses many deletions for a while, and new credentials are read.
         """
         for _ in attempts(seconds):
             try:
@@ -96,47 +98,62 @@ class CleanUp:
 
     def _cluster_deletions(self) -> Iterator[tuple[str, Callable[[], object] | None]]:
         """HSMs go first, then their cluster. Backups go last, because they identify a restored cluster."""
-        cloudhsm = self._account.cloudhsm
+        call = self._account.call
         clusters = self._trial.watch.look()
         for cluster in clusters:
             cluster_id = cluster["ClusterId"]
             for hsm in hsms_of([cluster]):
-                request = partial(cloudhsm.delete_hsm, ClusterId=cluster_id, HsmId=hsm["HsmId"])
+                request = partial(call, "delete_hsm", ClusterId=cluster_id, HsmId=hsm["HsmId"])
                 yield hsm["HsmId"], _unless_in_deletion(hsm, request)
             if not hsms_of([cluster]):
-                yield cluster_id, _unless_in_deletion(cluster, partial(cloudhsm.delete_cluster, ClusterId=cluster_id))
+                yield cluster_id, _unless_in_deletion(cluster, partial(call, "delete_cluster", ClusterId=cluster_id))
         if not clusters:
             for backup in self._account.backups(self._record.clusters):
                 if backup["BackupState"] not in _GONE_BACKUPS:
-                    yield backup["BackupId"], partial(cloudhsm.delete_backup, BackupId=backup["BackupId"])
+                    yield backup["BackupId"], partial(call, "delete_backup", BackupId=backup["BackupId"])
 
     def _group_deletions(self) -> Iterator[tuple[str, Callable[[], object]]]:
         if not self._trial.watch.look():
             for group_id in self._existing_groups():
-                yield group_id, partial(self._account.ec2.delete_security_group, GroupId=group_id)
+                yield group_id, partial(self._account.call, "delete_security_group", "ec2", GroupId=group_id)
 
     def _existing_groups(self) -> list[str]:
         own_ids = self._record.security_groups
         if not own_ids:
             return []
-        answer = self._account.ec2.describe_security_groups(Filters=[{"Name": "group-id", "Values": own_ids}])
+        filters = [{"Name": "group-id", "Values": own_ids}]
+        answer = self._account.call("describe_security_groups", "ec2", Filters=filters)
         return [group["GroupId"] for group in answer["SecurityGroups"] if group["GroupId"] in own_ids]
 
-    def _restore_host(self) -> None:
+    def _try_to_restore_host(self) -> bool:
+        """Return False if the host has not answered."""
         record = self._record
         if not record.host_files:
-            return
+            return True
         try:
             own_ca = (record.folder / CA).read_text()
             if self._trial.host.serves_others(own_ca):
-                say(f"{record.site.host} now serves another cluster, so its configuration stays as it is.")
+                self._trial.tell(f"{record.site.host} now serves another cluster, so its configuration stays as it is.")
             else:
                 self._trial.host.restore_configuration(own_ca)
-                say(f"{record.site.host} has its old configuration again.")
+                self._trial.tell(f"{record.site.host} has its old configuration again.")
+        except ConnectionLost as error:
+            self._say_once(f"{record.site.host} cannot be put back while it does not answer: {error.output.strip()}")
+            return False
         except (StepFailed, OSError) as error:
-            say(f"{record.site.host} was not put back: {error}")
+            self._trial.tell(f"{record.site.host} was not put back: {error}")
         else:
             record.host_files = {}
+        return True
+
+    def _try_to_read_left(self) -> bool:
+        """Return False if AWS has not answered."""
+        try:
+            self.left = self._read_left()
+        except AWS_ERRORS as error:
+            self._say_once(str(error))
+            return not is_outage(error)
+        return True
 
     def _read_left(self) -> Left:
         clusters = [cluster for cluster in self._account.clusters() if cluster["State"] != "DELETED"]
@@ -176,7 +193,7 @@ class CleanUp:
     def _say_once(self, text: str) -> None:
         if text not in self._said:
             self._said.add(text)
-            say(f"  {text}")
+            self._trial.tell(f"  {text}")
 
 
 def _unless_in_deletion(row: Row, request: Callable[[], object]) -> Callable[[], object] | None:

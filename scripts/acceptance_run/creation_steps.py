@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cryptography import x509
 
+from acceptance_run import plain_aws, plain_host
 from acceptance_run.errors import StepFailed
 from acceptance_run.record import TAG
 from acceptance_run.trial import ANY_CODE, CA, CLIENT, Trial, command_failure
@@ -23,6 +24,8 @@ def cluster_up(trial: Trial) -> str:
 
 
 def install_packages(trial: Trial, options: str = "") -> None:
+    if trial.is_retry:
+        trial.abandon_operations()
     line = f"client fix {CLIENT} --packages-only {options}"
     ended = trial.hsmctl(line, ANY_CODE)
     if ended.code and "nothing to change" not in ended.errors:
@@ -31,11 +34,13 @@ def install_packages(trial: Trial, options: str = "") -> None:
 
 def create_first_hsm(trial: Trial) -> None:
     """Let `cluster up` stop as for an offline CA, because AWS shows the hardware's certificates only until then."""
-    trial.require_room(hsms=1, clusters=1)
+    if _has_csr(trial):
+        return
+    trial.require_room(hsms=1)
     line = f"{cluster_up(trial)} --trust-anchor {CA} --confirm {trial.record.cluster_name}"
     ended = trial.hsmctl(line, ANY_CODE)
     trial.seen["exit_code"] = ended.code
-    if not any(cluster.get("Certificates", {}).get("ClusterCsr") for cluster in trial.watch.look()):
+    if not _has_csr(trial):
         raise command_failure(line, ended)
 
 
@@ -43,7 +48,7 @@ def verify_hardware(trial: Trial) -> None:
     """Record hsmctl's verdict on the first HSM, with the shapes of its certificates."""
     certificates = trial.cluster()["Certificates"]
     line = f"cluster init verify --cluster {trial.cluster_id}"
-    ended = trial.hsmctl(line, ANY_CODE)
+    ended = trial.ask_hsmctl(line)
     trial.is_verified = ended.code == 0
     shapes = {name: _shape(certificates.get(name, "")) for name in ("HsmCertificate", *_HARDWARE)}
     if trial.is_verified:
@@ -60,38 +65,27 @@ def verify_hardware(trial: Trial) -> None:
 
 def initialize(trial: Trial) -> None:
     """Finish the cluster. If hsmctl has rejected the HSM, OpenSSL and boto3 initialize it first."""
-    trial.require_room(hsms=1)
+    trial.require_room(hsms=2)
     trial.seen["initialized_by"] = "hsmctl" if trial.is_verified else "plain AWS calls"
     if not trial.is_verified:
-        _initialize_without_hsmctl(trial)
+        plain_aws.initialize(trial)
     trial.hsmctl(f"{cluster_up(trial)} {OWN_CA} --confirm {trial.record.cluster_name}")
+    trial.is_up = True
     if len({hsm["AvailabilityZone"] for hsm in trial.hsms() if hsm["State"] == "ACTIVE"}) != 2:
         raise StepFailed("AWS does not list ACTIVE HSMs in two AZs")
 
 
 def ensure_two_hsms(trial: Trial) -> None:
     """The later steps need an activated cluster with two HSMs, and not that `cluster up` has got to its end."""
-    cluster = trial.cluster()
-    if cluster["State"] != "ACTIVE":
-        raise StepFailed(f"the cluster is {cluster['State']}")
-    used_zones = [hsm["AvailabilityZone"] for hsm in trial.hsms()]
-    if len(used_zones) == 1:
-        trial.require_room(hsms=1)
+    if [hsm["State"] for hsm in trial.settled_hsms()] != ["ACTIVE", "ACTIVE"]:
         trial.seen["second_hsm_by"] = "plain AWS calls"
-        zone = min(cluster["SubnetMapping"].keys() - used_zones)
-        trial.account.cloudhsm.create_hsm(ClusterId=trial.cluster_id, AvailabilityZone=zone)
-    trial.wait_for_hsms(2)
+        plain_aws.scale(trial, 2)
+    if not trial.is_up:
+        plain_host.follow_hsms(trial)
 
 
-def _initialize_without_hsmctl(trial: Trial) -> None:
-    (trial.folder / "cluster.csr").write_text(trial.cluster()["Certificates"]["ClusterCsr"])
-    signed = trial.openssl(
-        f"x509 -req -in cluster.csr -sha256 -days 3650 -CA {CA} -CAkey ca.key -passin file:ca.passphrase"
-        " -CAcreateserial"
-    )
-    anchor = (trial.folder / CA).read_text()
-    trial.account.cloudhsm.initialize_cluster(ClusterId=trial.cluster_id, SignedCert=signed.out, TrustAnchor=anchor)
-    trial.wait_until("the cluster is INITIALIZED", lambda: trial.cluster()["State"] == "INITIALIZED")
+def _has_csr(trial: Trial) -> bool:
+    return any(cluster.get("Certificates", {}).get("ClusterCsr") for cluster in trial.watch.look())
 
 
 def _parse(pem: str) -> x509.Certificate | None:

@@ -1,5 +1,8 @@
 """The ways in which the run, or one of its steps, ends early."""
 
+UNEXPECTED_ANSWER = (LookupError, TypeError, ValueError, AttributeError)
+"""What a step raises when a real answer lacks a member that the lab's has."""
+
 
 class Refused(Exception):
     """The run does not start. The text has the reason and the fix."""
@@ -15,9 +18,21 @@ class StepFailed(Exception):
         self.output = output
 
 
+class ConnectionLost(StepFailed):
+    """A program has lost its connection to AWS or to the host, so its result says nothing about hsmctl."""
+
+
+class SignInFailed(Exception):
+    """The profile has no credentials that work and lead to the run's account."""
+
+
 class StepSkipped(Exception):
     """A step would not be safe now. The text has no name or id."""
 
 
 class OverLimit(Exception):
     """The run has taken longer, or has more HSMs, than it has announced. It goes straight to the clean-up."""
+
+
+class OwnerStopped(Exception):
+    """The owner has chosen the clean-up after a failed step."""

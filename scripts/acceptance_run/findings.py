@@ -17,6 +17,7 @@ _NEEDS_APPROVERS = "it needs approvers with registered keys, which the run does 
 UNTESTABLE = {
     "key-availability": _NEEDS_FAULT,
     "label-search": _NEEDS_FAULT,
+    "key-sync-time": "it needs a key that an HSM has missed; the client itself copies a new key",
     "successor": _NEEDS_AWS,
     "during-replacement": _NEEDS_AWS,
     "key-quorum": _NEEDS_APPROVERS,
@@ -31,11 +32,12 @@ UNTESTABLE = {
     "oracle-label": "it needs an Oracle database",
 }
 """Why the run cannot test an assumption."""
-_WARNING_REFUTES = frozenset(
-    {"permissions", "metric-period", "key-sync-time", "cli-interactive", "cli-config", "cli-keys"}
-)
+NEVER_REFUTED = frozenset({"admin-keys", "cli-version", "parallel-hsms", "zones"})
+"""hsmctl handles every answer, or the owner has chosen it, or the run would not have begun with another."""
+NEVER_CONFIRMED = frozenset({"login-refusal", "permissions"})
+"""The run tests only a part: one of three messages, and a role that may do more than `viewer`."""
+_WARNING_REFUTES = frozenset({"permissions", "metric-period", "cli-interactive", "cli-config", "cli-keys"})
 """A warning of `doctor` about these refutes them. About the others it can have a harmless cause."""
-_ANY_ANSWER_CONFIRMS = frozenset({"admin-keys"})
 _NEEDS_USE = frozenset({"mechanisms", "ml-dsa"})
 """`doctor` only lists the mechanisms, and a library can list one that it refuses."""
 
@@ -45,6 +47,7 @@ class Verdict(StrEnum):
 
     REFUTED = "refuted"
     CONFIRMED = "confirmed"
+    OBSERVED = "observed"
     NOT_TESTED = "not tested"
 
 
@@ -73,21 +76,34 @@ class Findings:
     def add(self, name: str, says: str, *, holds: bool | None, **shape: object) -> None:
         """Note what the run has seen; `holds` is None if that decides nothing."""
         verdict = {True: Verdict.CONFIRMED, False: Verdict.REFUTED, None: Verdict.NOT_TESTED}[holds]
-        self.evidence[name].append(Evidence(verdict, says, shape))
+        self.evidence[name].append(Evidence(_within_reach(name, verdict), says, shape))
 
     def add_from_doctor(self, results: Iterable[Mapping[str, Any]]) -> None:
         for result in results:
             if result["name"] in self.evidence:
                 verdict = _doctors_verdict(result["name"], result["level"], result["says"])
+                verdict = _within_reach(result["name"], verdict)
                 says = result["says"].removeprefix("not tested: ")
                 self.evidence[result["name"]].append(Evidence(verdict, says, source="doctor"))
 
+    def copy_evidence(self) -> dict[str, list[Evidence]]:
+        return {name: list(items) for name, items in self.evidence.items()}
+
     def decisive(self, name: str) -> Evidence:
         """Return the evidence that decides. One refutation outweighs all confirmations."""
-        if name in UNTESTABLE and all(item.verdict is Verdict.NOT_TESTED for item in self.evidence[name]):
+        if name in UNTESTABLE:
             return Evidence(Verdict.NOT_TESTED, UNTESTABLE[name])
         nothing = Evidence(Verdict.NOT_TESTED, "the step that tests it did not get that far")
         return min(self.evidence[name], key=lambda item: list(Verdict).index(item.verdict), default=nothing)
+
+
+def _within_reach(name: str, verdict: Verdict) -> Verdict:
+    """Turn a verdict that claims more than the run can test into an observation."""
+    if name in NEVER_REFUTED and verdict is not Verdict.NOT_TESTED:
+        return Verdict.OBSERVED
+    if name in NEVER_CONFIRMED and verdict is Verdict.CONFIRMED:
+        return Verdict.OBSERVED
+    return verdict
 
 
 def _doctors_verdict(name: str, level: str, says: str) -> Verdict:
@@ -97,6 +113,6 @@ def _doctors_verdict(name: str, level: str, says: str) -> Verdict:
         return Verdict.REFUTED if says.startswith("cloudhsm-cli fails") else Verdict.NOT_TESTED
     if level == "bad" or (level == "warn" and name in _WARNING_REFUTES):
         return Verdict.REFUTED
-    if (level == "ok" and name not in _NEEDS_USE) or (level == "warn" and name in _ANY_ANSWER_CONFIRMS):
+    if (level == "ok" and name not in _NEEDS_USE) or (level == "warn" and name in NEVER_REFUTED):
         return Verdict.CONFIRMED
     return Verdict.NOT_TESTED

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from acceptance_run.errors import StepFailed
+from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.programs import Ended, Programs
 from acceptance_run.record import Record
 from hsmctl.base.private_files import write_private
@@ -16,7 +17,18 @@ from hsmctl.base.private_files import write_private
 _UNCONFIGURED = "%%HSM_IP_ADDRESS%%"
 _ARCHIVE = "host-before.tar"
 _PACKAGES = '"$HOME/.local/share/hsmctl"'
-_SSH_OPTIONS = ("BatchMode=yes", "ConnectTimeout=60", "RemoteCommand=none", "ControlMaster=no", "ForwardAgent=no")
+_SSH_OPTIONS = (
+    "BatchMode=yes",
+    "ConnectTimeout=60",
+    "ServerAliveInterval=20",
+    "RemoteCommand=none",
+    "ControlMaster=no",
+    "ForwardAgent=no",
+)
+_SSH_FAILED = 255
+_OWN_CA = "acceptanceCA.crt"
+_NO_TERMINAL = re.compile(r"terminal|tty|ioctl|no such device|os error|read.{0,20}password", re.IGNORECASE)
+"""What a prompt may say that reads only from a terminal."""
 _BEGIN = b"acceptance-begins\n"
 """Separates a script's output from what the login shell prints."""
 
@@ -37,6 +49,9 @@ class SpareHost:
         """Return what ssh would connect to, without connecting."""
         lines = self._programs.run((*self._ssh, "-G", "--", self._site.host)).out.splitlines()
         return next((line.split()[1] for line in lines if line.startswith("hostname ")), "")
+
+    def require_answer(self) -> None:
+        self._require("true")
 
     def needs_sudo(self) -> bool:
         return bool(self._require(f"echo {self._sudo}").out.strip())
@@ -64,20 +79,37 @@ class SpareHost:
 
     def cli(self, line: str, pin: str = "") -> dict[str, Any]:
         """Run one command of cloudhsm-cli, and return its JSON. `pin` is a crypto user's `NAME:PASSWORD`."""
-        login = f"export CLOUDHSM_ROLE=crypto-user CLOUDHSM_PIN={shlex.quote(pin)}\n" if pin else ""
-        ended = self._run(f"{login}{shlex.quote(self._site.cli)} {line}")
-        starts = [index for index, letter in enumerate(ended.out) if letter == "{"]
-        for start in starts:  # log lines may come first
-            try:
-                answer, _ = json.JSONDecoder().raw_decode(ended.out, start)
-            except ValueError:
-                continue
-            if "error_code" in answer:
-                return dict(answer)
-        raise StepFailed(f"cloudhsm-cli {line.partition(' -')[0]} printed no JSON", ended.out + ended.errors)
+        login = _login("crypto-user", pin) if pin else ""
+        return _require_answer(line, self._run(f"{login}{shlex.quote(self._site.cli)} {line}"))
 
-    def version(self) -> str:
-        return self._require(f"{shlex.quote(self._site.cli)} --version").out
+    def set_password(self, line: str, password: str, admin_password: str = "") -> dict[str, Any]:
+        """Run a command of cloudhsm-cli that asks for a new password, and return its JSON.
+
+        AWS does not say whether the prompt reads standard input. Only if it does not, the password becomes an argument
+        on the host, as in AWS's own scripts. A refused login is not tried again.
+        """
+        login = _login("admin", f"admin:{admin_password}") if admin_password else ""
+        command = f"{shlex.quote(self._site.cli)} {line}"
+        word = shlex.quote(password)
+        ended = self._run(f"{login}printf '%s\\n' {word} {word} | {command}")
+        answer = _find_answer(ended)
+        has_failed = answer is None or answer["error_code"]
+        if has_failed and ended.code != _SSH_FAILED and _NO_TERMINAL.search(ended.out + ended.errors):
+            ended = self._run(f"{login}{command} --password {word}")
+        return _require_answer(line, ended)
+
+    def connect_to(self, addresses: Sequence[str], ca: str) -> None:
+        """Configure cloudhsm-cli and the library for these HSMs. The CA gets a file that no other cluster uses."""
+        path = f"{self._folder}/{_OWN_CA}"
+        lines = [
+            "set -e",
+            f"printf %s {shlex.quote(ca)} | {self._sudo} tee {path} >/dev/null",
+            f"{self._sudo} chmod 644 {path}",
+        ]
+        for component in ("cli", "pkcs11"):
+            tool = f"{self._sudo} {shlex.quote(self._site.sdk)}/bin/configure-{component}"
+            lines.append(f"{tool} -a {shlex.join(addresses)} --hsm-ca-cert {path}")
+        self._require("\n".join(lines))
 
     def configure_cli(self, options: str) -> None:
         self._require(f"{self._sudo} {shlex.quote(self._site.sdk)}/bin/configure-cli {options}")
@@ -89,6 +121,10 @@ class SpareHost:
         write_private(self._record.folder / _ARCHIVE, archive.data)
         self._record.host_files = files
         self._record.host_had_packages = self._run(f"[ -e {_PACKAGES} ]").code != 1
+
+    def names_other_cluster(self) -> bool:
+        cluster_ids = {entry.get("cluster_id") for entry in self.served_clusters(strict=False)}
+        return not cluster_ids.issubset({None, "", *self._record.clusters})
 
     def serves_others(self, own_ca: str) -> bool:
         """Return whether somebody has given the host to a cluster with another CA since the run began."""
@@ -143,7 +179,7 @@ done"""
     def _require(self, script: str, *, is_binary: bool = False) -> Ended:
         ended = self._run(script, is_binary=is_binary)
         if ended.code:
-            raise StepFailed(f"ssh or a script on the host exited with {ended.code}", ended.errors)
+            raise _failure(f"ssh or a script on the host exited with {ended.code}", ended, ended.errors)
         return ended
 
     def _run(self, script: str, *, is_binary: bool = False) -> Ended:
@@ -151,6 +187,35 @@ done"""
         stdin = b"echo " + _BEGIN + f"{{\n{script}\n}} </dev/null\n".encode()
         ended = self._programs.run((*self._ssh, "--", self._site.host, "sh"), stdin=stdin, is_binary=is_binary)
         return Ended(ended.code, ended.data.partition(_BEGIN)[2], ended.errors)
+
+
+def _failure(says: str, ended: Ended, output: str) -> StepFailed:
+    kind = ConnectionLost if ended.code == _SSH_FAILED else StepFailed
+    return kind(says, output)
+
+
+def _login(role: str, pin: str) -> str:
+    return f"export CLOUDHSM_ROLE={role} CLOUDHSM_PIN={shlex.quote(pin)}\n"
+
+
+def _find_answer(ended: Ended) -> dict[str, Any] | None:
+    """Return the JSON that cloudhsm-cli has printed. Log lines and prompts may come first."""
+    text = ended.out
+    for start in (index for index, letter in enumerate(text) if letter == "{"):
+        try:
+            answer, _ = json.JSONDecoder().raw_decode(text, start)
+        except ValueError:
+            continue
+        if "error_code" in answer:
+            return dict(answer)
+    return None
+
+
+def _require_answer(line: str, ended: Ended) -> dict[str, Any]:
+    answer = _find_answer(ended)
+    if answer is None:
+        raise _failure(f"cloudhsm-cli {line.partition(' -')[0]} printed no JSON", ended, ended.out + ended.errors)
+    return answer
 
 
 def _has_ca(text: str, ca: str) -> bool:

@@ -16,6 +16,8 @@ SPARE_HSMS = 1
 USUAL_HOURS = 3
 MOST_HOURS = 6
 """After this time the clean-up begins."""
+HOST_HOURS = 4
+"""After this time the run no longer waits for the host, so that the steps which need only AWS can still run."""
 USUAL_HSM_HOURS = 12
 """An estimate: six HSMs that live for a quarter of an hour to two hours, with each begun hour counted in full."""
 

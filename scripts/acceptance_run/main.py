@@ -11,18 +11,18 @@ from dataclasses import replace
 from enum import IntEnum
 from pathlib import Path
 
-from acceptance_run import arguments, preflight
+from acceptance_run import arguments, preflight, steps
 from acceptance_run.account import AWS_ERRORS, Account
 from acceptance_run.clean_up import CleanUp
-from acceptance_run.errors import OverLimit, Refused, StepFailed
+from acceptance_run.errors import OverLimit, OwnerStopped, Refused, StepFailed
 from acceptance_run.lab import lab_site
 from acceptance_run.policy import iam_policy
-from acceptance_run.programs import LOG, Programs
+from acceptance_run.programs import Programs
 from acceptance_run.record import Record, only_run, open_records
 from acceptance_run.report import Outcome, StepResult, build_report, has_passed, summarize
+from acceptance_run.runner import Runner
 from acceptance_run.site import Site
-from acceptance_run.steps import run_steps
-from acceptance_run.terminal import Confirm, ask_for_word, ignore_signals, say, stop_at_signals
+from acceptance_run.terminal import Confirm, Owner, ask_for_word, ignore_signals, say, stop_at_signals
 from acceptance_run.trial import Trial
 from hsmctl.base.private_files import write_private
 
@@ -79,8 +79,9 @@ def _clean_up_earlier(record: Record, lock: int, profile: str | None) -> bool:
     site = replace(record.site, profile=profile or record.site.profile)
     say(f"The run {record.cluster_name} in account {record.account_id}, {site.region}, was not cleaned up.")
     say(f"Each HSM that it has left costs {site.price:.2f} USD per hour. Its record is in {record.folder}")
+    account = Account(site, record.account_id)
     try:
-        account = _account_of(site, record.account_id)
+        account.sign_in()
     except (Refused, *AWS_ERRORS) as error:
         say(f"× {error}\nnext: remove the cause, and run: scripts/acceptance --clean-up [--profile NAME]")
         return False
@@ -93,17 +94,10 @@ def _clean_up_earlier(record: Record, lock: int, profile: str | None) -> bool:
     return not record.is_open
 
 
-def _account_of(site: Site, account_id: str) -> Account:
-    """In another account the clean-up would find nothing, and close the record."""
-    account = Account(site)
-    if account.account_id() != account_id:
-        raise Refused(f"the profile {site.profile} leads to another account")
-    return account
-
-
 def _run(base: Path, site: Site, lock: int, confirm: Confirm) -> Exit:
     account = Account(site)
-    record = Record.create(base, replace(site, region=account.region), account.account_id())
+    account.sign_in()
+    record = Record.create(base, replace(site, region=account.region), account.account_id)
     trial = Trial(record, account, Programs(record.folder, lock))
     say("Checking the host and the account, which is free")
     preflight.check(trial)
@@ -118,16 +112,16 @@ def _run(base: Path, site: Site, lock: int, confirm: Confirm) -> Exit:
         raise Refused(f"the host's configuration could not be saved: {error.output.strip() or error}") from error
     record.is_open = True
     record.save()
-    say(f"The full output goes to {record.folder / LOG}")
-    results: dict[str, StepResult] = {}
+    say(f"The full output goes to {trial.log_file}")
+    runner = Runner(trial, Owner(), lambda results: _write_report(trial, build_report(trial, results, None)))
     try:
-        run_steps(trial, results)
+        runner.run(steps.STEPS)
     except KeyboardInterrupt:
-        say("Interrupted.")
-    except (OverLimit, OSError) as error:
-        say(f"× Stopped: {error}")
+        trial.tell("Interrupted.")
+    except (OverLimit, OwnerStopped, OSError) as error:
+        trial.tell(f"× Stopped: {error}")
     finally:
-        code = _finish(trial, results)
+        code = _finish(trial, runner.results)
     return code
 
 
@@ -136,6 +130,7 @@ def _finish(trial: Trial, results: dict[str, StepResult]) -> Exit:
     ignore_signals()
     began = time.monotonic()
     clean_up = CleanUp(trial)
+    results["clean-up"] = StepResult(Outcome.FAILED, "it was interrupted")
     try:
         _write_report(trial, build_report(trial, results, None))
     finally:
@@ -147,7 +142,7 @@ def _finish(trial: Trial, results: dict[str, StepResult]) -> Exit:
     report = build_report(trial, results, clean_up.left)
     say()
     for line in summarize(report):
-        say(line)
+        trial.tell(line)
     hours = trial.watch.hsm_hours()
     if not trial.account.is_lab:
         say(f"The run has used about {hours} HSM-hours, or {hours * trial.record.site.price:.0f} USD.")

@@ -19,6 +19,8 @@ _CLEAN_UP = {
     ],
     "Resource": ["*"],
 }
+_AS_IN_THE_GUIDE = {"Sid": "AcceptanceTags", "Effect": "Allow", "Action": ["ec2:CreateTags"], "Resource": ["*"]}
+"""The policies of AWS's user guide have this action. No documented call needs it, but a denial would end the run."""
 
 
 def iam_policy(region: str) -> str:
@@ -26,5 +28,5 @@ def iam_policy(region: str) -> str:
     command = [HSMCTL, "iam", "policy", "provisioner", *(("--region", region) if region else ())]
     printed = subprocess.run(command, env={"HSMCTL_CONFIG": "/dev/null"}, capture_output=True, check=True)
     document = json.loads(printed.stdout)
-    document["Statement"].append(_CLEAN_UP)
+    document["Statement"] += [_CLEAN_UP, _AS_IN_THE_GUIDE]
     return json.dumps(document, indent=2)

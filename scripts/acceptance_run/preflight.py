@@ -14,10 +14,9 @@ from acceptance_run.account import AWS_ERRORS, error_code, hsms_of, is_denial, i
 from acceptance_run.creation_steps import OWN_CA, cluster_up, install_packages
 from acceptance_run.errors import Refused, StepFailed
 from acceptance_run.limits import Quota
-from acceptance_run.programs import LOG
 from acceptance_run.record import TAG
 from acceptance_run.site import USUAL_SDK
-from acceptance_run.trial import CA, CLIENT, USER, USER_PASSWORD, Trial
+from acceptance_run.trial import ADMIN_PASSWORD, CA, CLIENT, USER, USER_PASSWORD, Trial
 from hsmctl.base.loopback import is_loopback
 from hsmctl.base.private_files import write_private
 from hsmctl.base.text_format import pluralize
@@ -42,7 +41,7 @@ def check(trial: Trial) -> None:
         install_packages(trial, "--dry-run")
         trial.hsmctl(f"{cluster_up(trial)} {OWN_CA} --dry-run")
     except StepFailed as error:
-        raise Refused(f"{error.says}:\n{error.output.strip()}\nThe full output: {trial.folder / LOG}") from error
+        raise Refused(f"{error.says}:\n{error.output.strip()}\nThe full output: {trial.log_file}") from error
 
 
 def describe_plan(trial: Trial) -> list[str]:
@@ -88,10 +87,9 @@ def _check_account(trial: Trial) -> None:
     if why := trial.quota.why_no_room(clusters, 0, limits.USUAL_HSMS, limits.MOST_CLUSTERS):
         raise Refused(f"{why}; use an empty account, or raise the quota")
     # AWS has no dry run, but it checks the permission before it looks for the cluster.
-    cloudhsm = trial.account.cloudhsm
     requests = {
-        "DeleteHsm": partial(cloudhsm.delete_hsm, ClusterId=_NO_CLUSTER, HsmId=_NO_HSM),
-        "ListTags": partial(cloudhsm.list_tags, ResourceId=_NO_CLUSTER),
+        "DeleteHsm": partial(trial.account.call, "delete_hsm", ClusterId=_NO_CLUSTER, HsmId=_NO_HSM),
+        "ListTags": partial(trial.account.call, "list_tags", ResourceId=_NO_CLUSTER),
     }
     for action, request in requests.items():
         try:
@@ -115,12 +113,13 @@ def _read_quota(trial: Trial) -> Quota:
     if clusters is None or hsms is None:
         trial.findings.add("quotas", "Service Quotas lacks the quota of clusters or HSMs", holds=False, names=[*quotas])
         return Quota()
+    trial.findings.add("quotas", "Service Quotas has the quotas of clusters and HSMs", holds=True)
     return Quota(clusters, hsms)
 
 
 def _write_context(trial: Trial) -> None:
     site = trial.record.site
-    subnets = trial.account.ec2.describe_subnets(SubnetIds=site.subnets)["Subnets"]
+    subnets = trial.account.call("describe_subnets", "ec2", SubnetIds=site.subnets)["Subnets"]
     by_zone = {subnet["AvailabilityZone"]: subnet["SubnetId"] for subnet in subnets}
     if len(by_zone) < 2 or len(by_zone) < len(subnets):
         raise Refused("the run needs subnets in two or more AZs, one in each; correct --subnet")
@@ -138,7 +137,7 @@ def _write_context(trial: Trial) -> None:
         "user": USER,
         **({"ssh_config": site.ssh_config} if site.ssh_config else {}),
         "password": {"file": str(trial.folder / USER_PASSWORD)},
-        "passwords": {"admin": {"file": str(trial.folder / "admin.password")}},
+        "passwords": {"admin": {"file": str(trial.folder / ADMIN_PASSWORD)}},
         "subnets": by_zone,
         "clients": [client],
     }

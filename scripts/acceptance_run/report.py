@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,7 +17,6 @@ from hsmctl import __version__
 from hsmctl.app.assumptions.anonymous import Anonymizer
 
 LAB_NOTE = "This run was on the lab, so it confirms nothing about AWS."
-_ERROR_CODE = r"\b(?:CKR_[A-Z_]{1,40}|CloudHsm[A-Za-z]{1,40}Exception)\b"
 
 
 class Outcome(StrEnum):
@@ -41,6 +39,18 @@ class StepResult:
     seen: dict[str, object] = field(default_factory=dict)
     states: list[str] = field(default_factory=list)
     """The states of the clusters and HSMs, as boto3 has read them meanwhile."""
+    retries: list[dict[str, object]] = field(default_factory=list)
+    """How each earlier attempt has ended, and why it was repeated."""
+    fallback: StepResult | None = None
+    """How plain calls have ended that stood in for hsmctl."""
+
+    def end(self, outcome: Outcome, says: str = "", error: str = "") -> None:
+        self.outcome = outcome
+        self.says = says
+        self.error = error
+
+    def note_retry(self, because: str) -> None:
+        self.retries.append(_without_empty({"says": self.says, "error": self.error, "because": because}))
 
     def note_time(self, began: float, changes: Sequence[tuple[float, str]]) -> None:
         self.seconds = round(time.monotonic() - began, 1)
@@ -48,11 +58,12 @@ class StepResult:
 
 
 def redact(record: Record, text: str) -> str:
-    """Return a message as the report of `doctor` would, followed by its error codes."""
+    """Return a message as the report of `doctor` would. Its error codes follow if the text had to be cut."""
     site = record.site
     names = (site.profile, site.host, site.source, record.cluster_name)
-    codes = dict.fromkeys(re.findall(_ERROR_CODE, text))
-    return " ".join((Anonymizer(names).text(text), *codes))
+    anonymizer = Anonymizer(names)
+    beginning = anonymizer.text(text)
+    return " ".join((beginning, *(code for code in anonymizer.codes(text) if code not in beginning)))
 
 
 def build_report(trial: Trial, results: Mapping[str, StepResult], left: Left | None) -> dict[str, Any]:
@@ -62,7 +73,7 @@ def build_report(trial: Trial, results: Mapping[str, StepResult], left: Left | N
         "environment": "lab" if is_lab else "aws",
         **({"note": LAB_NOTE} if is_lab else {}),
         "assumptions": [_assumption(trial.findings, name, is_lab=is_lab) for name in trial.findings.evidence],
-        "steps": [{"name": name, **_without_empty(asdict(result))} for name, result in results.items()],
+        "steps": [{"name": name, **_step(result)} for name, result in results.items()],
         "most_hsms": trial.watch.most_hsms,
         "hsm_hours": trial.watch.hsm_hours(),
         "left": {kind: len(ids) for kind, ids in asdict(left).items()} if left else None,
@@ -98,11 +109,21 @@ def _assumption(findings: Findings, name: str, *, is_lab: bool) -> dict[str, obj
     row: dict[str, object] = {"name": name, "verdict": decisive.verdict, "says": decisive.says}
     if is_lab and decisive.verdict is Verdict.CONFIRMED:
         row |= {"verdict": Verdict.NOT_TESTED, "says": f"only on the lab: {decisive.says}", "holds_on_lab": True}
+    if is_lab and decisive.verdict is Verdict.OBSERVED:
+        row |= {"verdict": Verdict.NOT_TESTED, "says": f"only on the lab: {decisive.says}", "observed_on_lab": True}
     row["evidence"] = [
         _without_empty({"source": item.source, "says": item.says, "shape": item.shape})
         for item in findings.evidence[name]
     ]
     return row
+
+
+def _step(result: StepResult) -> dict[str, object]:
+    members = asdict(result)
+    members["fallback"] = {}
+    if result.fallback:
+        members["fallback"] = {name: value for name, value in _step(result.fallback).items() if name != "seconds"}
+    return _without_empty(members)
 
 
 def _without_empty(members: Mapping[str, object]) -> dict[str, object]:

@@ -2,13 +2,71 @@
 
 from __future__ import annotations
 
+import os
+import select
 import signal
 import sys
+import termios
 from collections.abc import Callable
 from contextlib import suppress
+from enum import StrEnum
+from pathlib import Path
+
+from acceptance_run.waiting import MINUTE, pauses
 
 Confirm = Callable[[str, str], bool]
 """Takes a word and what it would allow, and returns whether the owner agrees."""
+_ANSWER_SECONDS = 10 * MINUTE
+
+
+class Choice(StrEnum):
+    """What may follow a failed step."""
+
+    RETRY = "retry"
+    SKIP = "skip"
+    CLEAN_UP = "clean up"
+
+
+class Owner:
+    """Asks after a failed step, for as long as somebody answers."""
+
+    def __init__(self) -> None:
+        self._is_away = False
+
+    def choose(self, step: str, log: Path, meanwhile: Callable[[], object]) -> Choice:
+        """Return SKIP without asking unless the run is in the foreground of a terminal."""
+        if self._is_away or not _is_in_foreground():
+            return Choice.SKIP
+        termios.tcflush(sys.stdin, termios.TCIFLUSH)  # what was typed earlier is no answer
+        question = f"  Type retry, skip or clean up. Without an answer in 10 minutes, {step} is skipped:"
+        say(f"  The full output is in {log}\n{question}")
+        for pause in pauses(_ANSWER_SECONDS):
+            has_input = bool(select.select([sys.stdin], [], [], pause)[0])
+            if not _is_in_foreground():
+                return Choice.SKIP
+            if has_input:
+                line = sys.stdin.readline()
+                if not line:
+                    break
+                if choice := _chosen(line):
+                    return choice
+                say(question)
+            meanwhile()
+        self._is_away = True
+        say("  No answer. The run goes on, and asks no more.")
+        return Choice.SKIP
+
+
+def _is_in_foreground() -> bool:
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    except OSError:
+        return False
+
+
+def _chosen(line: str) -> Choice | None:
+    words = " ".join(line.lower().replace("-", " ").split()).replace("cleanup", "clean up")
+    return next((choice for choice in Choice if words == choice), None)
 
 
 def say(text: str = "") -> None:

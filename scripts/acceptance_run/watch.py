@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import math
 import time
-from contextlib import suppress
+from collections.abc import Callable
 
-from acceptance_run.account import AWS_ERRORS, Account, Row, hsms_of
+from acceptance_run.account import AWS_ERRORS, Account, Row, hsms_of, is_outage
 from acceptance_run.errors import OverLimit
 from acceptance_run.limits import MOST_HOURS, MOST_HSMS
 from acceptance_run.record import Record
-from acceptance_run.terminal import say
 
 _HOUR = 3600
 
@@ -18,9 +17,10 @@ _HOUR = 3600
 class Watch:
     """Every reading of the run's clusters goes through `look`."""
 
-    def __init__(self, account: Account, record: Record) -> None:
+    def __init__(self, account: Account, record: Record, tell: Callable[[str], None]) -> None:
         self._account = account
         self._record = record
+        self._tell = tell
         self._began = time.monotonic()
         self._hsm_times: dict[str, tuple[float, float]] = {}
         self._last_state = ""
@@ -29,6 +29,9 @@ class Watch:
         self.most_hsms = 0
         self.most_in_creation = 0
         """The most HSMs that one cluster has had in creation at once."""
+        self.lost_readings = 0
+        """How often `guard` has met an outage."""
+        self._is_lost = False
 
     def look(self) -> list[Row]:
         """Return the run's clusters, in the order of their creation."""
@@ -46,17 +49,32 @@ class Watch:
         if state != self._last_state:
             self._last_state = state
             self.changes.append((now, state or "no cluster"))
-            say(f"    {state or 'no cluster'}")
+            self._tell(f"    {state or 'no cluster'}")
         return own
 
     def guard(self) -> None:
         """Look, and raise OverLimit if the run must end. A reading that fails does not disturb a running command."""
-        with suppress(*AWS_ERRORS):
+        try:
             self.look()
+        except AWS_ERRORS as error:
+            if is_outage(error):
+                self.lost_readings += 1
+                if not self._is_lost:
+                    self._tell(f"    AWS cannot be read: {error}")
+                self._is_lost = True
+        else:
+            self._is_lost = False
+        self.require_limits()
+
+    def require_limits(self) -> None:
         if self.most_hsms > MOST_HSMS:
             raise OverLimit(f"the run had {self.most_hsms} HSMs, and its limit is {MOST_HSMS}")
-        if time.monotonic() - self._began > MOST_HOURS * _HOUR:
+        if self.hours() > MOST_HOURS:
             raise OverLimit(f"the run has taken {MOST_HOURS} hours")
+
+    def hours(self) -> float:
+        """Return the age of the run."""
+        return (time.monotonic() - self._began) / _HOUR
 
     def first_seen(self, hsm: Row) -> float:
         return self._hsm_times[hsm["HsmId"]][0]

@@ -36,14 +36,18 @@ def test_nothing_is_left(run):
     assert {kind for kind, count in run.report["left"].items() if count} == {"pending_backups"}
 
 
+def test_the_log_has_the_result_of_the_clean_up(run):
+    assert "No HSM or cluster of the run is left" in (run.folder / "output.log").read_text()
+
+
 def test_the_lab_confirms_nothing(run):
     assert [row["name"] for row in run.report["assumptions"]] == assumption_names()
     assert {row["verdict"] for row in run.report["assumptions"]} == {"not tested"}
     assert "confirms nothing about AWS" in run.printed
 
 
-def test_every_other_assumption_is_seen_to_hold(run):
-    unseen = {row["name"] for row in run.report["assumptions"] if not row.get("holds_on_lab")}
+def test_every_other_assumption_is_seen_to_hold_or_observed(run):
+    unseen = {row["name"] for row in run.report["assumptions"] if not {"holds_on_lab", "observed_on_lab"} & {*row}}
     assert unseen - NOT_IN_THE_LAB == UNTESTABLE.keys()
 
 

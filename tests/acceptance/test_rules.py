@@ -8,23 +8,31 @@ from types import SimpleNamespace
 
 import botocore.session
 import pytest
+from support.acceptance.made_up import WORDS
 
 from acceptance_run import arguments
 from acceptance_run.account import Account, client_config, is_emulated
 from acceptance_run.errors import OverLimit, Refused
-from acceptance_run.findings import LIMITS, UNTESTABLE, Findings, Verdict, assumption_names
+from acceptance_run.findings import (
+    LIMITS,
+    NEVER_CONFIRMED,
+    NEVER_REFUTED,
+    UNTESTABLE,
+    Findings,
+    Verdict,
+    assumption_names,
+)
 from acceptance_run.host import SpareHost
 from acceptance_run.limits import Quota
+from acceptance_run.policy import iam_policy
 from acceptance_run.preflight import check_host
-from acceptance_run.programs import Ended, Programs
+from acceptance_run.programs import Ended
 from acceptance_run.record import TAG, Record, open_records
-from acceptance_run.report import Outcome, StepResult, redact
-from acceptance_run.steps import STEPS, Step, _run_step
-from acceptance_run.trial import Trial
+from acceptance_run.report import redact
+from acceptance_run.steps import STEPS
 from acceptance_run.watch import Watch
 from hsmctl.base.manual_pages import manual_text
 
-WORDS = ["--profile=lent", "--subnet=subnet-1", "--aws-root=a", "--manufacturer-root=m", "--host=spare", "--source=i-1"]
 LAB = "http://127.0.0.1:1"
 ELSEWHERE = "https://cloudhsm.invalid"
 
@@ -51,26 +59,30 @@ def test_the_manual_says_which_assumptions_the_run_can_test():
     rows = re.findall(r"^\| ([a-z-]+) \|.*\| ([^|]+) \|$", LIMITS.read_text(), re.M)
     marked = {name for name, test in rows if "acceptance run" in test or test.startswith("`doctor`")}
     testable = {*assumption_names()} - UNTESTABLE.keys()
-    assert testable == marked - {"slots", "quorum-tokens", "oracle-label"}  # `doctor` needs more than a new cluster
+    assert testable == marked - {"slots", "quorum-tokens", "oracle-label", "key-sync-time"}  # no new cluster shows them
     page = manual_text("acceptance")
-    assert f"{len(testable)} of the {len(assumption_names())} " in page
-    assert [name for name in UNTESTABLE if name not in page] == []
+    assert f"{len(testable - NEVER_REFUTED - NEVER_CONFIRMED)} of the {len(assumption_names())} " in page
+    assert [name for name in (*UNTESTABLE, *NEVER_REFUTED, *NEVER_CONFIRMED) if name not in page] == []
 
 
 def test_a_step_needs_only_earlier_steps():
     for number, step in enumerate(STEPS):
-        assert {*step.needs} <= {earlier.name for earlier in STEPS[:number]}
+        assert {*step.needs, *step.fallback_needs} <= {earlier.name for earlier in STEPS[:number]}
 
 
 @pytest.mark.parametrize(
     ("name", "level", "says", "verdict"),
     [
-        ("zones", "ok", "", Verdict.CONFIRMED),
-        ("zones", "bad", "", Verdict.REFUTED),
+        ("hsm-info", "ok", "", Verdict.CONFIRMED),
+        ("hsm-info", "bad", "", Verdict.REFUTED),
+        ("hsm-info", "unknown", "", Verdict.NOT_TESTED),
+        ("zones", "ok", "", Verdict.OBSERVED),
         ("zones", "unknown", "", Verdict.NOT_TESTED),
+        ("cli-version", "bad", "", Verdict.OBSERVED),
+        ("permissions", "ok", "", Verdict.OBSERVED),
         ("cli-config", "warn", "", Verdict.REFUTED),
         ("quotas", "warn", "", Verdict.NOT_TESTED),
-        ("admin-keys", "warn", "", Verdict.CONFIRMED),
+        ("admin-keys", "warn", "", Verdict.OBSERVED),
         ("each-hsm", "warn", "cloudhsm-cli fails with one reachable HSM", Verdict.REFUTED),
         ("each-hsm", "warn", "cloudhsm-cli lists 2 HSMs although it reaches only one", Verdict.NOT_TESTED),
         ("mechanisms", "ok", "", Verdict.NOT_TESTED),
@@ -111,7 +123,7 @@ def test_a_fifth_hsm_ends_the_run(record):
     account = KnownBackups()
     account.clusters = lambda: [cluster("own", 5, TagList=[{"Key": TAG, "Value": record.run_id}])]
     with pytest.raises(OverLimit, match="5 HSMs"):
-        Watch(account, record).guard()
+        Watch(account, record, print).guard()
 
 
 def test_its_own_clusters_are_found_by_record_tag_and_backup(record):
@@ -143,11 +155,12 @@ def test_a_message_loses_its_names_and_keeps_its_error_code(record):
     assert text.endswith("CKR_DEVICE_ERROR")
 
 
-def test_a_user_that_was_never_created_fails_only_its_step(record):
-    trial = Trial(record, KnownBackups(), Programs(record.folder, lock=0))
-    result = StepResult(Outcome.FAILED)
-    _run_step(trial, Step("new-key", lambda trial: trial.cli("key list")), result)
-    assert "is missing" in result.says
+def test_a_code_is_kept_even_at_the_end_of_a_long_message(record):
+    assert redact(record, "a word " * 200 + "(AccessDeniedException)").endswith(" AccessDeniedException")
+
+
+def test_the_policy_has_what_the_guides_policies_have():
+    assert "ec2:CreateTags" in iam_policy("")
 
 
 class LocalShell:
@@ -192,6 +205,26 @@ def test_a_half_written_configuration_is_put_back(saved_host, etc):
     assert not saved_host.serves_others("own CA")
     saved_host.restore_configuration("own CA")
     assert (etc / "cloudhsm-cli.cfg").read_text() == before
+
+
+@pytest.mark.parametrize(
+    ("prompt", "arguments"),
+    [
+        ("read first; read second", ["cluster activate"]),
+        (
+            "echo 'No such device or address (os error 6)'; exit 1",
+            ["cluster activate", "cluster activate --password pw"],
+        ),
+        ("""echo '{"error_code": 1, "data": "Incorrect authentication credentials"}'; exit 1""", ["cluster activate"]),
+    ],
+)
+def test_a_password_is_an_argument_only_if_the_prompt_needs_a_terminal(saved_host, etc, prompt, arguments):
+    cli = etc.parent / "bin" / "cloudhsm-cli"
+    cli.parent.mkdir()
+    cli.write_text(f"""#!/bin/sh\necho "$*" >>~/calls\n[ -n "$3" ] || {{ {prompt}; }}\necho '{{"error_code": 0}}'""")
+    cli.chmod(0o700)
+    saved_host.set_password("cluster activate", "pw")
+    assert (etc.parents[1] / "calls").read_text().splitlines() == arguments
 
 
 def test_a_test_cannot_name_an_endpoint_elsewhere():

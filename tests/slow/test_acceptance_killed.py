@@ -48,6 +48,7 @@ def test_the_next_start_cleans_up(account, step):
     killed = account.run(steps=["ready" if step == "clean-up" else step], killed_after="" if operation else step)
     assert killed.code == -signal.SIGKILL
     assert killed.text.rpartition("\nstep ")[2].splitlines()[0].endswith("ready" if step == "clean-up" else step)
+    assert account.step(step)["says"] == "it was interrupted"
 
     account.proxy.answer = lambda _: None
     again = account.run("delete no", steps=[step], words=None if operation else ["--clean-up"])

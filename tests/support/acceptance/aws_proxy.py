@@ -20,7 +20,10 @@ class Request:
     action: str
     """As IAM names it."""
     body: bytes
-    ask_lab: Callable[[], Reply]
+    ask_lab: Callable[..., Reply]
+    """Takes another body, if the lab should not get the request's own."""
+    token: str
+    """The session token of its credentials."""
 
 
 def json_reply(document) -> Reply:
@@ -40,7 +43,7 @@ class AwsProxy(ThreadingHTTPServer):
         self.lab_port = urlsplit(lab_url).port
         self.requests: list[Request] = []
         self.answer: Callable[[Request], Reply | None] = lambda _: None
-        """Returns None to leave a request to the lab."""
+        """Returns None to leave a request to the lab. If it raises an error, the connection is closed."""
 
     def handle_error(self, *_):
         """Tests kill programs in the middle of a request."""
@@ -49,7 +52,8 @@ class AwsProxy(ThreadingHTTPServer):
 class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        request = Request(self._action(body), body, lambda: self._ask_lab(body))
+        token = self.headers.get("X-Amz-Security-Token", "")
+        request = Request(self._action(body), body, lambda sent=body: self._ask_lab(sent), token)
         self.server.requests.append(request)
         status, content_type, answer = self.server.answer(request) or request.ask_lab()
         with suppress(OSError):
@@ -69,7 +73,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _ask_lab(self, body):
         connection = http.client.HTTPConnection("127.0.0.1", self.server.lab_port)
         try:
-            connection.request("POST", self.path, body, dict(self.headers))
+            connection.request("POST", self.path, body, {**self.headers, "Content-Length": str(len(body))})
             reply = connection.getresponse()
             return reply.status, reply.getheader("Content-Type", ""), reply.read()
         finally:

@@ -54,14 +54,17 @@ class LentAccount:
             *("--sdk", str(self.lab.installation(host).root)),
         ]
 
-    def run(self, typed="create", *, words=None, steps=(), killed_after="") -> Ran:
-        """Run the script, or only these steps and what they need. `typed` has the answers to its questions."""
+    def run(self, typed="create", *, words=None, steps=(), killed_after="", failing="") -> Ran:
+        """Run the script, or only these steps and what they need. `typed` has the answers to its questions.
+
+        With `steps`, the commands of hsmctl that match the regular expression `failing` exit with 70.
+        """
         command = [sys.executable, SCRIPT]
         if steps:
             command = [sys.executable, Path(__file__).with_name("some_steps.py"), ",".join(steps), killed_after]
         with subprocess.Popen(
             [*command, *(words or self.arguments())],
-            env=os.environ | {"AWS_ENDPOINT_URL": self.proxy.url},
+            env=os.environ | {"AWS_ENDPOINT_URL": self.proxy.url, "FAILING_COMMANDS": failing},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -87,6 +90,13 @@ class LentAccount:
 
     def refuted(self):
         return {row["name"] for row in self.report["assumptions"] if row["verdict"] == "refuted"}
+
+    def judged(self):
+        """The assumptions that would be confirmed or refuted on AWS."""
+        return self.refuted() | {row["name"] for row in self.report["assumptions"] if row.get("holds_on_lab")}
+
+    def step(self, name):
+        return next(step for step in self.report["steps"] if step["name"] == name)
 
     def inventory(self):
         """Everything that must be the same after a run: clusters, HSMs, backups, security groups, the hosts' files."""
