@@ -50,10 +50,10 @@ class AwsBackups(Service):
             self._client_for_changes.modify_backup_attributes(BackupId=backup_id, NeverExpires=for_ever)
 
     def policy(self, arn: str) -> str | None:
-        """Return the backup's resource policy as JSON, or None if it has none.
+        """Return the backup's resource policy as JSON; `{}` or None if it has none.
 
-        UNCONFIRMED: how AWS says that there is none. An empty answer, the error "resource not found" and a refusal
-        whose text says so are all accepted.
+        AWS answers `{}` for a backup that is not shared. An empty answer, the error "resource not found" and a refusal
+        whose text says so are accepted too.
 
         Raises CloudHsmRefusal for any other refusal, which AWS may give for a backup that is not READY.
         """

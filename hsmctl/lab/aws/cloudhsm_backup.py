@@ -241,8 +241,8 @@ def put_resource_policy(context: ServiceContext, request: Members) -> Members:
 
 
 def get_resource_policy(context: ServiceContext, request: Members) -> Members:
-    """Answer GetResourcePolicy."""
-    return {"Policy": _require_policy(_find_backup_by_arn(context, request))}
+    """Answer GetResourcePolicy. AWS gives a backup that is not shared an empty policy."""
+    return {"Policy": _find_backup_by_arn(context, request).policy or "{}"}
 
 
 def delete_resource_policy(context: ServiceContext, request: Members) -> Members:

@@ -237,7 +237,7 @@ def test_policies_belong_to_ready_backups_alone(aws: EmulatedAws, hsms: BotoClie
     aws.restart()
     assert hsms.get_resource_policy(ResourceArn=arn)["Policy"] == policy
     assert hsms.delete_resource_policy(ResourceArn=arn)["Policy"] == policy
-    assert refusal(hsms, "get_resource_policy", ResourceArn=arn)[0] == "CloudHsmResourceNotFoundException"
+    assert hsms.get_resource_policy(ResourceArn=arn)["Policy"] == "{}"
     of_cluster = f"arn:aws:cloudhsm:{REGION}:{ACCOUNT}:cluster/{cluster_id}"
     for asked, expected in (
         ({"ResourceArn": arn, "Policy": "{"}, "The policy is not JSON."),
