@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import json
 import secrets
+import shlex
 import time
+from collections.abc import Mapping
 from datetime import UTC, datetime
+from typing import Any
 
 from acceptance_run.errors import StepFailed
 from acceptance_run.report import redact
@@ -68,10 +71,11 @@ def create_key_as_application(trial: Trial) -> None:
 
     The client itself copies a new key to the HSMs, so the time says nothing about AWS's periodic copies.
     """
-    if not trial.cli("key list")["matched_keys"]:
+    page = trial.cli("key list")
+    trial.findings.add("cli-single", "single commands take their login from the environment", holds=True)
+    if not page.get("matched_keys"):
         trial.cli("key generate-asymmetric-pair ec --curve secp256r1 --public-label pair-public --private-label pair")
     began = time.monotonic()
-    trial.findings.add("cli-single", "single commands take their login from the environment", holds=True)
     _judge_key_pages(trial)
     if not any(listed_coverages(trial) == ["full", "full"] for _ in trial.attempts(_DELAY_SECONDS)):
         raise StepFailed("a plain cloudhsm-cli does not show the new key pair on every HSM")
@@ -154,7 +158,7 @@ def listed_coverages(trial: Trial) -> list[str]:
     page = trial.cli(line)
     keys = page["matched_keys"]
     while page["matched_keys"] and len(keys) < int(page["total_key_count"]):
-        page = trial.cli(f"{line} --starting-token {int(page['next_token'])}")
+        page = _page_after(trial, line, page)
         keys += page["matched_keys"]
     return [key["key-info"]["cluster-coverage"] for key in keys]
 
@@ -173,11 +177,15 @@ def _judge_key_pages(trial: Trial) -> None:
     if not surprises and "next_token" not in first_page:
         surprises.append("key list has no data.next_token")
     if not surprises:
-        second_page = trial.cli(f"{line} --starting-token {int(first_page['next_token'])}")
+        second_page = _page_after(trial, line, first_page)
         if second_page["matched_keys"] in ([], first_page["matched_keys"]):
             surprises.append("key list does not continue on a second page")
     says = "; ".join(surprises) or "key list takes pages, and reports each key's coverage"
     trial.findings.add("cli-keys", says, holds=not surprises)
+
+
+def _page_after(trial: Trial, line: str, page: Mapping[str, object]) -> Any:  # noqa: ANN401
+    return trial.cli(f"{line} --starting-token {shlex.quote(str(page['next_token']))}")
 
 
 def _surprises(command: str, answer: object) -> list[str]:

@@ -91,7 +91,7 @@ class Findings:
 
     def decisive(self, name: str) -> Evidence:
         """Return the evidence that decides. One refutation outweighs all confirmations."""
-        if name in UNTESTABLE:
+        if name in UNTESTABLE and all(item.verdict is Verdict.NOT_TESTED for item in self.evidence[name]):
             return Evidence(Verdict.NOT_TESTED, UNTESTABLE[name])
         nothing = Evidence(Verdict.NOT_TESTED, "the step that tests it did not get that far")
         return min(self.evidence[name], key=lambda item: list(Verdict).index(item.verdict), default=nothing)

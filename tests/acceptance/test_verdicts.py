@@ -176,5 +176,5 @@ def test_what_the_run_cannot_prove_is_only_observed(name):
 
 def test_the_clients_copy_says_nothing_about_the_time_of_aws():
     findings = Findings()
-    findings.add_from_doctor([{"name": "key-sync-time", "level": "ok", "says": ""}])
+    findings.add_from_doctor([{"name": "key-sync-time", "level": "warn", "says": ""}])
     assert findings.decisive("key-sync-time").verdict is Verdict.NOT_TESTED
