@@ -19,6 +19,7 @@ from pathlib import Path
 
 from hsmctl.access.mtls_guard import MtlsGuard
 from hsmctl.aws.cluster import Backup, Cluster
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.polling import Wait, poll_until
@@ -231,11 +232,12 @@ class Drills(Service):
     def _check_password(self, cluster_id: str, user: str, manifest: Path, *, asks: bool) -> None:
         """Raise Conflict if the context has no password for a crypto user of the manifest.
 
-        Without it the drill could not pass. It is enough that the password is stored, or that the context names the
+        Without it the drill could not pass. It is enough that the password is at hand, or that the context names the
         user, who is then prompted for it. With `asks`, the password is read or prompted for now.
         """
-        has_stored_password = self.connection.logins.find(cluster_id, user).is_stored
-        if not has_stored_password and user not in self.connection.logins.named_users(cluster_id):
+        with asking(Asking.CHECK):
+            can_get_password = self.connection.logins.can_get_password(cluster_id, user)
+        if not can_get_password:
             why = f"it lists the keys of {user}, whose password the context does not have"
             fix = "say where it is stored: " + self.use(PasswordPlaces).missing_place_command(cluster_id, user)
             raise Conflict(str(manifest), why, fix)
@@ -387,10 +389,10 @@ class Drills(Service):
         return {"result": str(record["result"])}
 
     def _passwords_to_ask(self, step: Step, _: Operation) -> Iterator[StepSecret]:
-        """Yield the passwords of the source cluster's crypto users that are not stored and must be prompted for."""
+        """Yield the passwords of the source cluster's crypto users that must be prompted for."""
         source = DrillInputs.of(step.inputs).source
         for user in self.connection.logins.named_users(source):
-            if not self.connection.logins.find(source, user).is_stored:
+            if not self.connection.logins.has_password(source, user):
                 yield StepSecret(read=partial(self.connection.logins.get, source, user))
 
     def _find_recorded_result(self, step: Step, _: StepResults) -> StepResults | None:

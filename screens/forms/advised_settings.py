@@ -14,13 +14,13 @@ from hsmctl.app.form_fields import Field, FieldKind, FieldValues, Form, first
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import UsageError
 from hsmctl.base.settings.editor import ConfigFile
-from hsmctl.base.settings.hints import BLANKS, FILE, PASSWORD_SOURCE
+from hsmctl.base.settings.hints import BLANKS, FILE, OR_PROMPT, PASSWORD_SOURCE
 from hsmctl.base.settings.keys import dotted_name
 from hsmctl.screens.state.words.capitals import label_text
 from hsmctl.screens.state.words.setting_advice import setting_label, settings_in, settings_in_words
 
 _HELP = {"price_per_hour": "In USD for one HSM, such as 1.60."}
-_PASSWORD_HELP = "Its place, never the password: secretsmanager:NAME, ssm:NAME or file:PATH."  # noqa: S105
+_PASSWORD_HELP = f"Its place, never the password: secretsmanager:NAME, ssm:NAME or file:PATH. {OR_PROMPT}"
 
 
 def settings_form(commands: Sequence[Command]) -> Form:

@@ -31,6 +31,7 @@ from hsmctl.screens.state.background.background_commands import BackgroundComman
 from hsmctl.screens.state.background.background_threads import call
 from hsmctl.screens.state.facts.fleet_state import FleetState
 from hsmctl.screens.state.facts.last_known import keep_last_known
+from hsmctl.screens.state.session.check_logins import ask_for_keys
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.session.other_contexts import OtherContexts
 from hsmctl.screens.state.session.session_group import OpenedContexts, UnopenedContext, context_name, open_sessions
@@ -271,18 +272,39 @@ class SessionApp(BaseApp[None]):
     def check(self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False) -> None:
         """Check a cluster in the background. `may_prompt` is only for a check that the operator has asked for."""
         session = self.sessions.of(cluster) or self.session
-        checking = self._start_worker(partial(session.check, cluster, options, is_requested=may_prompt), "check")
+
+        async def check() -> None:
+            if may_prompt and options and options.asks_for_keys:
+                await ask_for_keys(session.connection, cluster)
+            await session.check(cluster, options, is_requested=may_prompt)
+
+        checking = self._start_worker(check, "check")
         if may_prompt:
             self._announce_queued_check(session, cluster)
             allow_asking(f"check the keys of {cluster_name(cluster)}", checking)
 
     def check_everything(
-        self, cluster: Cluster, options: CheckOptions | None = None, *, may_prompt: bool = False
+        self,
+        cluster: Cluster,
+        options: CheckOptions | None = None,
+        *,
+        may_prompt: bool = False,
+        asks_for_keys: bool = False,
     ) -> Worker[None]:
-        """Read all that `status --all` reads of a cluster, as the operator has asked; return the checks' worker."""
+        """Read all that `status --all` reads of a cluster, as the operator has asked; return the checks' worker.
+
+        Args:
+            asks_for_keys: Whether to ask for the passwords that `--via login` asks for, whatever the options are.
+        """
         session = self.sessions.of(cluster) or self.session
         self._announce_queued_check(session, cluster)
-        check = partial(self._check_with_saved_settings, session, cluster, options, may_prompt=may_prompt)
+
+        async def check() -> None:
+            await self._follow_settings(session, may_prompt=may_prompt)
+            if asks_for_keys or (options and options.asks_for_keys):
+                await ask_for_keys(session.connection, cluster)
+            await session.check_everything(cluster, options, is_requested=True)
+
         checking = self._start_worker(check, "check")
         if may_prompt:
             allow_asking(f"check the keys of {cluster_name(cluster)}", checking)
@@ -399,12 +421,6 @@ class SessionApp(BaseApp[None]):
                 return
             if not (any(screen.is_modal for screen in self.screen_stack) or session.fleet.unread_runs):
                 session.follow_settings(saved)
-
-    async def _check_with_saved_settings(
-        self, session: ContextSession, cluster: Cluster, options: CheckOptions | None, *, may_prompt: bool
-    ) -> None:
-        await self._follow_settings(session, may_prompt=may_prompt)
-        await session.check_everything(cluster, options, is_requested=True)
 
     async def _refresh_session(self, session: ContextSession, *, afresh: bool) -> None:
         is_first_read = session.fleet.clusters is None

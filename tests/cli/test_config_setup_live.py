@@ -114,6 +114,17 @@ def test_an_interrupted_setup_goes_on_and_tries_no_password_unasked(path):
     assert result.checks[0].all_keys
 
 
+def test_skipping_every_password_keeps_a_user_until_another_gets_one(path):
+    set_up(("Which", "1"), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", "skip"))
+    context = read(path)["prod"]
+    assert context.user == "ops_cu"
+    assert context.password is None
+    assert not any(context.checked_users)
+
+    set_up(("Which", ""), ("ops_cu", "skip"), ("billing", BILLING), ("Test", "y"))
+    assert read(path)["prod"].user == "billing"
+
+
 def test_a_host_that_cannot_be_reached_leads_back_to_the_choice(path):
     set_up(("Which", "127.0.0.1:1"), ("Which", "1"), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", "skip"))
     assert [client.name for client in read(path)["prod"].clients] == ["app1"]

@@ -21,7 +21,7 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.secret import SourceKind
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClusterEntry
-from hsmctl.base.settings.hints import PASSWORD_SOURCE, ClusterSection
+from hsmctl.base.settings.hints import OR_PROMPT, PASSWORD_SOURCE, ClusterSection
 from hsmctl.base.settings.typed import typed_source
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.host.io.cli_console import CliConsole
@@ -31,7 +31,8 @@ from hsmctl.password.places import PasswordPlaces, sources_by_user
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
 
 _PLACE_HELP = (
-    "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt."
+    "Give a place, not the password: secretsmanager:NAME, ssm:NAME, file:PATH, keyring:SERVICE/USER or prompt. "
+    + OR_PROMPT
 )
 
 
@@ -83,7 +84,18 @@ class UserSetup:
                 self._test_configured_users(console, configured_users)
         for name in self._skipped_users:
             self._save_as_count_only(name)
+        self._keep_user(names)
         return self._allowed_users
+
+    def _keep_user(self, names: Sequence[str]) -> None:
+        """Name a `user` although every password was skipped, so that key commands ask for it.
+
+        A script may give the passwords in a later run, so it gets a user only if there is no choice.
+        """
+        candidates = [user.name for user in self._users if user.name in names and not user.mfa]
+        may_choose = self._conversation.dialog.can_ask or len(names) == 1
+        if candidates and may_choose and not self._connection.logins.find(self._cluster.cluster_id).user:
+            self._draft.save({"user": candidates[0]}, self._draft.section(self._cluster))
 
     def _test_configured_users(self, console: CliConsole, names: Sequence[str]) -> None:
         """Test the passwords that the context already names, and ask for a new place if one fails."""
@@ -164,11 +176,12 @@ class UserSetup:
     def _save_as_count_only(self, name: str) -> None:
         """Save that no check of this cluster asks for a user's password, or logs in with an inherited one.
 
-        The user is added to `count_only_users`. If it was the default user for key commands, another takes its place.
-        If a stored password still applies to it, the cluster's section overrides that source with "prompt".
+        The user is added to `count_only_users`. If it was the default user and a check would use its password, another
+        takes its place. If a stored password still applies to it, the cluster's section overrides that with "prompt".
         """
         section = self._draft.section(self._cluster)
-        if name == self._connection.context_of(self._cluster).user.lower():
+        is_default_user = name == self._connection.context_of(self._cluster).user.lower()
+        if is_default_user and self._connection.logins.find(self._cluster.cluster_id, name).source:
             self._choose_other_user()
         if section is None and self._connection.logins.find(self._cluster.cluster_id, name).is_stored:
             section = ClusterSection(self._cluster.cluster_id)  # so that the context keeps the place
@@ -233,12 +246,12 @@ class UserSetup:
     def _user_settings(self, name: str, source: str) -> dict[str, str]:
         """Return the settings that name the source of a user's password.
 
-        The first user becomes the context's `user`, which key commands log in as. A later user whose password is typed
-        is added to `crypto_users`, because a check prompts only for the users named there.
+        The first user with a password becomes the context's `user`, which key commands log in as. A later user whose
+        password is typed is added to `crypto_users`, because a plain check prompts only for the users named there.
         """
         context = self._connection.context_of(self._cluster)
         has_user = any(user.name == context.user.lower() for user in self._users)
-        if not context.user or (self._is_new and not has_user):
+        if not context.checked_users[0] or (self._is_new and not has_user):
             return {"user": name, "password": source}
         section = self._draft.section(self._cluster)
         settings = self._places.settings(self._cluster, section, name, source)

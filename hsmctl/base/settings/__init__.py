@@ -152,8 +152,14 @@ class Context:
 
     @property
     def checked_users(self) -> tuple[str, ...]:
-        """The crypto users whose keys a sync check lists. The first is empty if `user` is not set."""
-        return self.user, *self.crypto_users
+        """The crypto users whose keys a sync check lists.
+
+        The first is empty if `user` is not set, or is in `count_only_users` and has no password.
+        """
+        name = self.user.lower()
+        has_source = self.password is not None or name in self.passwords
+        is_only_counted = not has_source and name in map(str.lower, self.count_only_users)
+        return "" if is_only_counted else self.user, *self.crypto_users
 
     @property
     def excused_users(self) -> tuple[str, ...]:

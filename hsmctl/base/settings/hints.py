@@ -22,6 +22,8 @@ ADDRESS = Blank("ADDRESS")
 INSTANCE = Blank("INSTANCE")
 CLUSTER_ID = Blank("CLUSTER_ID")
 PASSWORD_SOURCE = Blank("secretsmanager:NAME")
+OR_PROMPT = "With prompt you type it, which a scheduled check cannot."
+"""Follows a list of the places of a password."""
 STATE_URL = Blank("s3://BUCKET/PREFIX")
 SECTION_NAME = "name"
 """Setting this key of a cluster's section renames the section."""

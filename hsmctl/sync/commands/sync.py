@@ -13,7 +13,6 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import ExitCode, HsmctlError, Unreachable, UsageError
 from hsmctl.base.fanout import run_within
 from hsmctl.base.fix import Fix
-from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_hint, has_client_host
 from hsmctl.base.settings.hints import config_set
 from hsmctl.base.text_format import list_names, pluralize, short_label, user_names
@@ -29,10 +28,12 @@ from hsmctl.sync.commands.clusters_report import CLUSTERS, clusters_document
 from hsmctl.sync.commands.evidence_report import COVERAGE, coverage_document
 from hsmctl.sync.commands.replica_report import CHECK, comparison_document
 from hsmctl.sync.commands.typed_target import TypedTarget
+from hsmctl.sync.listing.owner_passwords import typing_hint
 from hsmctl.sync.rules.checking.baseline import make_baseline
 from hsmctl.sync.rules.checking.request import EACH_HSM, LAB_NODE, Requirements, SyncRequest
 from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.sync.rules.replicas.comparison import only_cluster
 from hsmctl.sync.rules.verdict import SyncVerdict
 from hsmctl.token.rules.replica import inventories_of
@@ -158,7 +159,7 @@ def check_sync(
     )
     if all_clusters and cluster:
         raise UsageError("--all-clusters", "a cluster was named too", "leave out one of the two")
-    with asking(Asking.KEYS if via in (EvidenceLevel.LOGIN, EACH_HSM) else Asking.CHECK):
+    with asking(Asking.KEYS if request.asks_for_keys else Asking.CHECK):
         if all_clusters:
             return _check_all_clusters(session, request)
         target = TypedTarget(session, cluster)
@@ -271,6 +272,8 @@ def _show_evidence(session: Session, result: EvidenceResult, request: SyncReques
         _advise_setting(session, result)
     elif not result.report.problems:
         _advise_password(session, result)
+    if not request.requirements.listed_keys:  # that option is for scheduled checks
+        _advise_typing(session, result)
     return code
 
 
@@ -279,6 +282,22 @@ def _advise_password(session: Session, result: EvidenceResult) -> None:
     scope = result.report.evidence.key_scope
     if scope and scope.fix:
         session.out.advise(scope.fix)
+
+
+def _advise_typing(session: Session, result: EvidenceResult) -> None:
+    """After the advice to store a password, say that it can be typed instead."""
+    evidence = result.report.evidence
+    if result.report.problems or EvidenceLevel.LOGIN not in result.levels:
+        return
+    mfa_users = {user.name for user in evidence.users or () if user.mfa}
+    unlisted_users = evidence.key_scope.missing if evidence.key_scope else evidence.unlisted
+    owners = [
+        unlisted.user
+        for unlisted in unlisted_users
+        if unlisted.reason is UnlistedReason.NO_PASSWORD and not unlisted.accepted and unlisted.user not in mfa_users
+    ]
+    if owners:
+        session.out.advise(typing_hint(session.connection, evidence.cluster_id, owners))
 
 
 def _advise_setting(session: Session, result: EvidenceResult) -> None:
@@ -292,7 +311,8 @@ def _advise_setting(session: Session, result: EvidenceResult) -> None:
             session.out.advise("to check users too, " + client_hint(context, "host"))
     elif EvidenceLevel.LOGIN in result.levels and not any(entry.user for entry in context.tokens):
         failed_without_terminal = EvidenceLevel.LOGIN in evidence.failures and not session.out.interactive
-        if not (context.user and context.password) or (failed_without_terminal and not is_stored(context.password)):
+        has_password = session.connection.logins.has_password(result.cluster)
+        if not (context.user and context.password) or (failed_without_terminal and not has_password):
             owners = list_names([other.user for other in evidence.unlisted if not other.accepted]) or "crypto users"
             hint = session.connection.use(PasswordPlaces).missing_login_hint(evidence.cluster_id)
             session.out.advise(f"to check the keys of {owners} too, " + hint)

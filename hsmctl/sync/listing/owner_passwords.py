@@ -1,4 +1,4 @@
-"""Suggests the command that tells hsmctl where the passwords of further crypto users are stored.
+"""Suggests how hsmctl can get the passwords of further crypto users: from a place in the settings, or by typing.
 
 hsmctl can list a crypto user's keys only with that user's password. The next steps of a sync check, and the refusal to
 remove an HSM, show this command if the keys of some users could not be listed.
@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from hsmctl.base.asking import Asking, asking
+from hsmctl.base.command import Command
 from hsmctl.connection import Connection
 from hsmctl.host.rules.user import KMS_USER
 from hsmctl.password.places import PasswordPlaces
@@ -26,3 +28,13 @@ def password_command(connection: Connection, cluster_id: str, owners: Collection
     if not users or not connection.context_of(cluster_id).user:
         return ""
     return connection.use(PasswordPlaces).missing_place_command(cluster_id, *users)
+
+
+def typing_hint(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
+    """Return how the operator can type the passwords of these users instead of storing them."""
+    with asking(Asking.KEYS):
+        is_asked_for = all(connection.logins.can_get_password(cluster_id, owner) for owner in owners)
+    if owners and is_asked_for:
+        check = Command("sync check", cluster=cluster_id, options={"--via": "login"})
+        return "or type it, which a scheduled check cannot: " + check
+    return "or give prompt as the place, and type it with --via login; a scheduled check cannot"

@@ -68,4 +68,5 @@ class DeletionPasswords(Service):
                 logins.hold_for_deletion(cluster.cluster_id, name)
 
     def _configured_users(self, cluster: Cluster) -> list[str]:
-        return [name.lower() for name in self.connection.context_of(cluster).checked_users if name]
+        context = self.connection.context_of(cluster)
+        return [name.lower() for name in (context.user, *context.crypto_users) if name]

@@ -5,13 +5,16 @@ The UI starts a check by itself only if no password prompt or keyring dialog can
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import HsmctlError
 from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.connection import Connection
 from hsmctl.screens.state.background.asking import NotAsked
+from hsmctl.screens.state.background.background_threads import call
 
 if TYPE_CHECKING:
     from hsmctl.aws.cluster import Cluster
@@ -62,10 +65,23 @@ def collect_typed_passwords(connection: Connection, cluster_id: str) -> bool:
     logins.forget_refused()
     for user in logins.named_users(cluster_id):
         try:
-            if not logins.find(cluster_id, user).is_stored:
+            if not logins.has_password(cluster_id, user):
                 logins.get(cluster_id, user)
         except NotAsked:
             return False
         except HsmctlError:  # the check reports it, and lists the keys of the other users
             continue
     return True
+
+
+async def ask_for_keys(connection: Connection, cluster: Cluster) -> None:
+    """Ask for the passwords that only a request for keys adds to a check, as `sync check --via login` does."""
+    if not (cluster.active_hsms and has_client_host(connection.context_of(cluster))):
+        return
+    logins = connection.logins
+    with asking(Asking.KEYS):
+        if logins.users_to_ask(cluster.cluster_id) != logins.named_users(cluster.cluster_id):
+            from hsmctl.sync.listing.key_listing import KeyListings
+
+            logins.forget_refused()
+            await call(partial(connection.use(KeyListings).ask_passwords, cluster.cluster_id))

@@ -62,3 +62,8 @@ class SyncRequest:
     """The time limit of this check, a share of the command's; None for all that is left of that."""
     in_background: bool = False
     """Whether the program goes on after the check, so that no alarm signal may be used to end it."""
+
+    @property
+    def asks_for_keys(self) -> bool:
+        """Whether `via` names a listing of keys, for which an operator is asked for more passwords."""
+        return self.via in ("login", EACH_HSM)

@@ -1,0 +1,59 @@
+"""Which passwords a sync check asks for, and how it offers typing."""
+
+from contextlib import contextmanager
+
+import pytest
+from support.model.keyboard import PROMPT, Keyboard
+from support.model.last_copies import playing
+from support.model.true_cluster import OWNERS, USERS
+
+from hsmctl.base.errors import ExitCode
+
+OPS, PAY = OWNERS
+
+
+@contextmanager
+def without_passwords(**settings):
+    with playing("plain") as scene:
+        yield Keyboard(scene.machine).store_nothing(
+            **{"password": None, "crypto_users": (), "passwords": {}} | settings
+        )
+
+
+@pytest.mark.parametrize("line", ["sync check orders", "sync check --all-clusters", "status orders --all"])
+def test_a_plain_check_asks_neither_a_user_without_a_password_nor_other_owners(line):
+    with without_passwords(passwords={PAY: PROMPT}) as keyboard:
+        keyboard.run(line)
+        assert keyboard.asked == []
+
+
+@pytest.mark.parametrize("via", ["login", "each-hsm"])
+def test_asking_for_keys_asks_the_user_and_the_owners_with_prompt(via):
+    passwords = dict.fromkeys(("admin", PAY, "cu_batch"), PROMPT)
+    with without_passwords(passwords=passwords, count_only_users=("cu_batch",)) as keyboard:
+        assert keyboard.run(f"sync check orders --via {via}").code == ExitCode.OK
+        assert keyboard.asked == [OPS, PAY]
+
+
+def test_a_check_of_keys_without_the_password_is_incomplete():
+    with without_passwords() as keyboard:
+        keyboard.answers = {OPS: ""}
+        assert keyboard.run("sync check orders --via login").code == ExitCode.PARTIAL
+
+
+def test_the_hint_names_the_check_that_asks():
+    with without_passwords(count_only_users=USERS[1:]) as keyboard:
+        assert "--via login" in keyboard.run("sync check orders").err
+
+
+def test_the_hint_offers_prompt_for_another_owner_but_not_to_a_scheduled_check():
+    with without_passwords(password=PROMPT) as keyboard:
+        assert "prompt as the place" in keyboard.run("sync check orders").err
+        assert "prompt" not in keyboard.run("sync check orders --require-keys").err
+
+
+@pytest.mark.parametrize(("password", "is_required"), [(None, False), (PROMPT, True)])
+def test_a_count_only_user_is_required_only_with_a_password(password, is_required):
+    with without_passwords(password=password, count_only_users=USERS) as keyboard:
+        keyboard.answers = {OPS: ""}
+        assert (keyboard.run("sync check orders --require-keys").code != ExitCode.OK) == is_required
