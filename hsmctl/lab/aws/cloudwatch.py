@@ -62,8 +62,7 @@ class MetricMirror:
             before_failure = self._before_failure(current)
             if not before_failure:
                 self._last_idle_measurements = current
-            elif any(datum.namespace == NAMESPACE and datum.timestamp < last_minute for datum in backend.metric_data):
-                measurements += before_failure
+            measurements += before_failure
             measurements += current
         replaces_all = not self._sampler.is_regular
         replaced_minutes = {_to_naive_utc(newer.minute) for newer in measurements if replaces_all or newer.is_repeated}

@@ -244,8 +244,8 @@ def test_metrics_match_the_counts_of_the_hsms(aws: EmulatedAws) -> None:
     assert sorted(dimensions) == [["ClusterId"], ["ClusterId", "HsmId"], ["ClusterId", "HsmId"], ["Region"]]
 
 
-@pytest.mark.parametrize(("minutes_ago", "counts"), [((5, 0), [8.0]), ((0,), [])])
-def test_a_failed_hsm_does_not_fall_back_to_an_older_count(aws: EmulatedAws, minutes_ago, counts) -> None:
+@pytest.mark.parametrize("minutes_ago", [(5, 0), (0,)])
+def test_a_failed_hsm_keeps_its_last_count(aws: EmulatedAws, minutes_ago) -> None:
     cloudwatch = aws.client("cloudwatch")
     cluster_id = active(aws, aws.client())
     hsm_id = cluster(aws.client(), cluster_id)["Hsms"][0]["HsmId"]
@@ -258,7 +258,7 @@ def test_a_failed_hsm_does_not_fall_back_to_an_older_count(aws: EmulatedAws, min
         values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id)
     for failed_id in (hsm_id, other_id):
         aws.processes.states[failed_id] = ProcessState.DEAD
-        assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == counts
+        assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == [8.0]
 
 
 def test_the_last_counts_of_an_hsm_outlast_it(aws: EmulatedAws) -> None:
