@@ -25,7 +25,6 @@ from hsmctl.base.evidence import Failed, Ok, Outcome, value_or
 from hsmctl.base.fanout import fan_out, run_within
 from hsmctl.base.fix import Fix
 from hsmctl.base.pem import read_certificates
-from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import client_host_names, has_client_host
 from hsmctl.base.text_format import list_names
 from hsmctl.base.time_limit import seconds_left
@@ -230,7 +229,7 @@ class StatusChecks(Service):
                 context_clients=frozenset(entry.name for entry in self.context.clients),
                 sourceless_clients=self._sourceless_clients(cluster) if options.reach else (),
                 checked_users=self.connection.context_of(cluster).checked_users,
-                has_stored_password=is_stored(self.connection.context_of(cluster).password),
+                has_cli_host=bool(self.connection.host_names(cluster)),
                 retired_users=frozenset(map(str.lower, self.connection.context_of(cluster).retired_users)),
                 accepted_users=required_users(self.connection.context_of(cluster)).accepted,
                 open_operations=_operations_of(cluster.cluster_id, journal),

@@ -171,7 +171,7 @@ def problem_keys(problem: Problem, width: int, *, opens: bool = True) -> Spans:
         line += ((f"{capital(repair.progress)}  ", TextRole.MUTED),)
     fix = problem_action(problem)
     if repair and repair.is_running:
-        title = repair.due.title if repair.is_one_plan else repair.rows[repair.current].title
+        title = repair.rows[repair.current].title
         if width:
             title = cut_text(title, width - sum(len(text) for text, _ in (*line, *RUNNING)) - 4)
         line += ((f"{title}  ", TextRole.PLAIN), *RUNNING, ("  ", TextRole.PLAIN))

@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
@@ -14,7 +12,7 @@ from hsmctl.screens.widgets.column import align_left_and_right, wrap_spans
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, keycap, sign
 from hsmctl.screens.widgets.tinted import tinted
 from hsmctl.sync.rules.advice.problem_end import is_dismissal
-from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair, RepairRow
+from hsmctl.sync.rules.advice.repair_checklist import FinishedRepair, Repair
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
@@ -23,29 +21,21 @@ RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
 
-    A height of 0 means no limit. If the rows do not fit, only the current one is shown. If one plan takes all steps,
-    the due action is the only row.
-
-    If the due action is the current row's own, its `f` key stands in that row. Otherwise the action is described in
-    full, and its key stands below the notes. Neither `f` nor `Y` is offered while AWS is creating or deleting an HSM
-    for the step (`is_running`).
+    A height of 0 means no limit. If the rows do not fit, only the current one is shown. Neither `f` nor `Y` is offered
+    while AWS is creating or deleting an HSM for the step (`is_running`).
     """
     due = repair.due
-    if repair.is_one_plan:
-        repair = replace(repair, rows=(RepairRow(due.title or "Next step", is_done=False),), current=0)
     rows = [line for position in range(len(repair.rows)) for line in _step_lines(repair, position, room.width)]
     if 0 < room.height < len(rows):
         rows = _step_lines(repair, repair.current, room.width)
-    is_own_step = due.title in ("", repair.rows[repair.current].title)
-    notes = [due.says if is_own_step else due.sentence]
+    notes = [due.says]
     keys: Spans = ()
-    if due.command and not (is_own_step or repair.is_running):
-        keys += keycap("f", due.title)
+    is_choice = due.action is not StepAction.HOLD  # the steps beside a hold are not taken instead of it
     for other in repair.alternatives:
         if other.action is StepAction.EVIDENCE:
-            keys += keycap("e", "Ask AWS Support instead")
+            keys += keycap("e", "Ask AWS Support instead" if is_choice else "Ask AWS Support")
         else:
-            notes.append(alternative_text(other))
+            notes.append(alternative_text(other) if is_choice else other.sentence)
     if due.command and not repair.is_running:
         keys += keycap("Y", "Copy command")
     note_lines = [line for note in notes if note for line in wrap_spans((SPACE, (note, TextRole.MUTED)), room.width)]
@@ -69,14 +59,8 @@ def alternative_text(step: NextStep) -> str:
 
 
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
-    """Return the completed checklist, if there is room, and below it what was repaired."""
-    rows = [
-        _past_step_line(f" {number}  {row.title}", is_done=row.is_done) for number, row in enumerate(repair.rows, 1)
-    ]
-    ending = list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
-    if rows and room.height > len(rows) + len(ending):
-        return [*rows, (), *ending]
-    return ending
+    """Return what was repaired."""
+    return list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
 
 
 def _past_step_line(text: str, *, is_done: bool) -> Spans:
@@ -97,7 +81,7 @@ def _step_lines(repair: Repair, position: int, width: int) -> list[Spans]:
         right: Spans = ()
         if repair.is_running:
             right = RUNNING
-        elif repair.due.command and repair.due.title in ("", title):
+        elif repair.due.command:
             right = ((" f ", TextRole.KEYCAP),)
         spans = SPACE, ("●", TextRole.HEADING), (label, TextRole.STRONG), (title, TextRole.STRONG)
         first, *more = wrap_spans(spans, width - sum(len(text) for text, _ in right) - 2)

@@ -93,31 +93,26 @@ def assert_that_a_running_repair_needs_no_release(session):
     assert repair.is_running
 
 
-async def test_the_steps_lead_from_the_hold_to_its_release_on_a_small_screen(tmp_path: Path) -> None:
+async def test_a_key_that_aws_copies_during_a_hold_is_repaired_with_the_release(tmp_path: Path) -> None:
     made = lacking_a_key()
     async with staged(made.hsmctl(PROD, folder=tmp_path), every=NEVER) as stage:
         await stage.press("c", "s")
-        await stage.sees("is missing, probably on", "○ 7  Check the cluster")
-        await stage.sees_line("● 1  Block deletions", " f ")
-        place = stage.text.index("1  Block deletions")
-        await stage.pilot.press("f")
-        await stage.sees("^j hold")
-        await stage.pilot.press("ctrl+j")
-        await stage.sees("× 1 problem", "● 2  Wait 15 minutes", "✓ 1  Block deletions")
-        assert stage.text.index("1  Block deletions") == place
+        await stage.sees("is missing, probably on", "Repair of key-0")
+        await stage.sees_line("● Replace hsm-", " f ")
+        await stage.enter("hold waiting")
+        await stage.until(lambda: stage.app.session.connection.holds.all(), "the hold")
         await stage.enter(f"evidence {tmp_path}/case.json")
         await stage.sees("1 differing key, names redacted")
         assert json.loads((tmp_path / "case.json").read_text())["verdict"] == "not in sync"
         made.consoles.cluster.keys, made.estate.keys = world().consoles.cluster.keys, {hsm: [5.0] for hsm in HSMS}
-        await stage.press("f")
-        await stage.sees("PASSED", "● 8  Release the hold")
-        assert stage.text.index("1  Block deletions") == place
+        await stage.press("c")
+        await stage.sees("PASSED", "● Release the hold")
+        await stage.misses("Repaired")
         assert_that_a_running_repair_needs_no_release(stage.app.session)
         made.clock.sleep(120)
         stage.app.session.arming.arm()
         await stage.enter("release copied")
-        await stage.sees("✓ 7  Check the cluster", "– 6  Remove", "Repaired key-0 in 2 min: the sync check passed.")
-        assert stage.text.index("1  Block deletions") == place
+        await stage.sees("Repaired key-0 in 2 min: the sync check passed.")
         await stage.press("1", "4")
         await stage.misses("Repaired")
 

@@ -10,8 +10,7 @@ from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded
 from support.model.timeline import MINUTE
 from support.model.walk import walking
 from support.screens.stage import NEVER, staged
-from support.world import CLUSTER
-from support.world_faults import FAULTS, WITHOUT_EFFECT, healthy
+from support.world_faults import FAULTS, WITHOUT_EFFECT, allow_new_hsms, healthy
 from textual.screen import ModalScreen
 
 from hsmctl.screens.widgets.wait_window import WaitWindow
@@ -22,7 +21,7 @@ CHECK = "a check of the keys"
 READING = "a new reading of the status"
 OPENS = {
     r"Read again": READING,
-    r"(Check|Read each HSM|Find the faulty HSM|After 15 minutes, check).*": CHECK,
+    r"(Check|Read each HSM).*": CHECK,
     r"Show the step|Copy the command": "Next step",
     r"Show the blocked hop|Test the connections": "the screen net",
     r"Check the host": "the screen clients",
@@ -110,14 +109,13 @@ def assert_alike(pairs):
 @pytest.mark.parametrize("fault", WITH_EFFECT)
 async def test_the_first_step_of_each_fault(fault, tmp_path):
     world = healthy()
-    cluster = world.plane.held[CLUSTER]
-    world.plane.held[CLUSTER] = replace(cluster, subnets={hsm.zone: hsm.subnet_id for hsm in cluster.hsms})
+    allow_new_hsms(world)
     FAULTS[fault](world)
     assert_alike(await labels_and_openings(world.hsmctl(world.context, folder=tmp_path), "c"))
 
 
 def lacks_key_under_hold(scene):
-    """A repair in one plan would release this hold, so its single steps are advised."""
+    """A repair in one plan would release this hold, so its release is advised first."""
     scene.run("sync hold set orders --reason audit")
     scene.cloud.timeline.sleep(60 * MINUTE)
     lacks_key(scene)
@@ -154,7 +152,7 @@ def stopped_repair(scene):
     [
         pytest.param(lacks_key, UNLISTED, steps_of_repair, id="a password is not stored"),
         pytest.param(lacks_key, SETTINGS["plain"], steps_of_repair, id="missing key"),
-        pytest.param(lacks_key_under_hold, SETTINGS["plain"], steps_of_repair, id="single steps"),
+        pytest.param(lacks_key_under_hold, SETTINGS["plain"], steps_of_repair, id="another hold"),
         pytest.param(is_dead, SETTINGS["key store"], steps_of_repair, id="dead"),
         pytest.param(is_degraded, SETTINGS["plain"], stopped_repair, id="stopped"),
     ],

@@ -30,7 +30,7 @@ from hsmctl.screens.state.verdicts.cluster_verdict import cluster_verdict
 from hsmctl.screens.state.words.problem_count import needing_attention
 from hsmctl.screens.views.fleet.panels import FleetPanels
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
-from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow
+from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow, checklist_of_steps
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
 
 pytestmark = pytest.mark.extended
@@ -179,23 +179,25 @@ def pending(**fields):
     return Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.PENDING, brief="", says="", **fields)
 
 
-def repair_at(current, verb, **fields):
+def repair_by(verb, **fields):
     due = NextStep(StepAction.REPLACE, "A step", "", Command(verb, cluster=CLUSTER), due=True)
-    rows = (RepairRow("A step", False),) * 7
-    return Remedy(repair=Repair(subject="kek", faulty_ids=HSMS[:1], rows=rows, current=current, due=due, **fields))
+    rows = (RepairRow("A step", False),)
+    return Remedy(repair=Repair(subject="kek", faulty_ids=HSMS[:1], rows=rows, current=0, due=due, **fields))
 
 
 @pytest.mark.parametrize(
-    "problem", [pending(cause=Cause.COPYING), pending(remedy=repair_at(6, "sync check", awaits_last_check=True))]
+    "problem", [pending(cause=Cause.COPYING), pending(remedy=repair_by("sync check", awaits_last_check=True))]
 )
 def test_a_key_counts_until_it_was_seen_on_every_hsm(problem):
     assert needing_attention([problem]) == [problem]
 
 
-@pytest.mark.parametrize("is_one_plan", [True, False])
-def test_single_steps_are_counted_only_if_they_are_the_advice(is_one_plan):
-    line = problem_keys(pending(remedy=repair_at(3, "hsm add", is_one_plan=is_one_plan)), 80)
-    assert any("Step 4 of 7" in text for text, _ in line) is not is_one_plan
+@pytest.mark.parametrize(("verb", "is_counted"), [("hsm replace", False), ("user repair", True)])
+def test_steps_are_not_counted_if_one_plan_takes_them(verb, is_counted):
+    first = NextStep(StepAction.REPLACE, "A step", "", Command(verb, "x", cluster=CLUSTER), due=True)
+    repair = checklist_of_steps((first, NextStep(StepAction.CHECK, "Check again", "")))
+    line = problem_keys(pending(remedy=Remedy(repair=repair)), 80)
+    assert any("Step 1 of 2" in text for text, _ in line) is is_counted
 
 
 async def test_the_worst_hsm_of_a_card_is_first():

@@ -184,7 +184,7 @@ async def test_a_repair_that_is_stopped_in_its_wait_is_started_again(monkeypatch
             assert not connection.holds.all()
 
 
-async def test_a_plan_ends_without_a_checklist_if_the_status_is_older_than_its_last_check(tmp_path):
+async def test_a_repair_ends_although_the_status_is_older_than_its_last_check(tmp_path):
     with repair(tmp_path) as (connect, line):
         connection = connect()
         held = HeldChanges(connection)
@@ -198,7 +198,7 @@ async def test_a_plan_ends_without_a_checklist_if_the_status_is_older_than_its_l
                 held.go_on()
             await stage.until(lambda: stage.app.session.fleet.finished_repairs, "the end of the repair")
             (finished,) = stage.app.session.fleet.finished_repairs.values()
-            assert finished.rows == ()
+            assert finished.says.startswith("Repaired kek-1")
 
 
 async def test_the_time_of_a_plan_includes_its_wait_for_the_copy(tmp_path):

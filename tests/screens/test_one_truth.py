@@ -7,7 +7,7 @@ import pytest
 from support.screens.stage import NEVER, staged
 from support.sync.applications import owned_key
 from support.world import CLUSTER
-from support.world_faults import FAULTS, KEY, USER, healthy
+from support.world_faults import FAULTS, KEY, SICK, USER, allow_new_hsms, healthy
 
 from hsmctl.base.errors import Denied, PinRefused, Unreachable
 from hsmctl.base.settings import ContextKind
@@ -114,10 +114,12 @@ async def test_f_opens_the_step_of_the_worst_problem_from_every_tab(tmp_path):
     async with after_a_pass(tmp_path) as (stage, world):
         FAULTS["key-missing"](world)
         await stage.press("c")
+        allow_new_hsms(world)
+        stage.app.session.arming.arm()
         for noun in (*TABS, "timeline", "log"):
             await visit(stage, noun)
             await stage.pilot.press("f")
-            await stage.sees("Block deletions: put lab on hold")
+            await stage.sees(f"─ Replace {SICK}")
             await stage.press("escape")
 
 

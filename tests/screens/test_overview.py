@@ -9,7 +9,7 @@ from threading import Event
 import pytest
 from support.screens.stage import NEVER, staged
 from support.world import CLUSTER, HSMS, World, hsm, three_hsms
-from support.world_faults import FAULTS, healthy
+from support.world_faults import FAULTS, SICK, allow_new_hsms, healthy
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.settings import ContextKind
@@ -36,18 +36,22 @@ async def test_the_only_cluster_opens_by_itself_and_is_healthy():
         await stage.shows("fleet")
 
 
-async def test_a_missing_key_is_named_with_its_hsm_and_f_blocks_deletions(tmp_path):
+async def opens_repair(stage, world):
+    allow_new_hsms(world)
+    stage.app.session.arming.arm()
+    await stage.pilot.press("f")
+    await stage.sees(f"─ Replace {SICK}")
+
+
+async def test_a_missing_key_is_named_with_its_hsm_and_f_opens_its_repair(tmp_path):
     world = healthy()
     FAULTS["key-missing"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS), folder=tmp_path) as stage:
         await stage.shows("overview")
         await stage.press("c")
         await stage.sees_line("× NOT IN SYNC", "1 key is missing, probably on 1 of 3 HSMs")
-        await stage.sees("is missing, probably on", "4 Sync ×", " f  Block deletions")
-        await stage.pilot.press("f")
-        await stage.sees("on hold")
-        await stage.press("ctrl+j")
-        await stage.until(lambda: CLUSTER in stage.app.session.fleet.holds, "the hold")
+        await stage.sees("is missing, probably on", "4 Sync ×", f" f  Replace {SICK}")
+        await opens_repair(stage, world)
 
 
 async def test_keys_that_were_not_checked_are_not_healthy():
@@ -76,11 +80,10 @@ async def test_f_on_a_healthy_hsm_opens_the_step_of_the_worst_problem():
     FAULTS["key-missing"](world)
     async with started(world, context=replace(world.context, kind=ContextKind.AWS)) as stage:
         await stage.press("c")
-        await stage.sees("Step 1 of 7")
+        await stage.sees(f" f  Replace {SICK}")
         await stage.press("left", "left")
         assert stage.app.screen.hsm_id == HSMS[0]
-        await stage.pilot.press("f")
-        await stage.sees("Block deletions: put lab on hold")
+        await opens_repair(stage, world)
 
 
 async def test_when_aws_stops_answering_the_verdict_is_unknown():
@@ -159,10 +162,8 @@ async def test_the_cursor_stays_on_its_problem_until_that_is_solved(tmp_path):
         assert "Show the blocked hop" in lines[lines.index(stage.line("app1 cannot reach ")) + 2]
 
         screen._problems_panel.show([problem for problem in screen.cluster_problems() if problem.identity != blocked])
-        await stage.sees(" f  Block deletions")
-        await stage.pilot.press("f")
-        await stage.sees("on hold")
-        assert not stage.app.session.fleet.holds
+        await stage.sees(" f  Read each HSM")
+        assert screen.problem.about == "db-kek"
 
 
 async def test_tiles_explain_their_paths_and_keep_the_selection_when_another_problem_arrives(tmp_path):

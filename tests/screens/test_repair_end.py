@@ -1,4 +1,4 @@
-"""A repair ends with its list and one sentence, but only if its problem is shown to be solved."""
+"""A repair ends with one sentence, but only if its problem is shown to be solved."""
 
 from dataclasses import replace
 
@@ -20,28 +20,26 @@ pytestmark = pytest.mark.extended
 WITHOUT_FIRST = Situation(cluster=replace(three_hsms(), hsms=three_hsms().hsms[1:]), now=NOW)
 
 
-def repair_of(subject, *done):
-    rows = tuple(RepairRow("A step", is_done) for is_done in done)
+def repair_of(subject, *, has_replacement=True):
     due = NextStep(StepAction.REPLACE, "A step", "", due=True)
-    return Repair(subject=subject, faulty_ids=(HSMS[0],), rows=rows, current=len(rows) - 1, due=due)
+    rows = (RepairRow("A step", is_done=False),)
+    return Repair(subject=subject, faulty_ids=HSMS[:1], rows=rows, current=0, due=due, has_replacement=has_replacement)
 
 
-def test_a_replaced_hsm_ends_its_repair_with_every_tick():
-    finished = finish_repair(repair_of(HSMS[0], True, True, False), WITHOUT_FIRST, NOW, NOW)
-    assert all(row.is_done for row in finished.rows)
+def test_a_replaced_hsm_ends_its_repair():
+    assert finish_repair(repair_of(HSMS[0]), WITHOUT_FIRST, NOW, NOW).says.endswith("a new HSM has taken its place.")
 
 
 def test_an_hsm_that_was_only_removed_is_not_repaired():
-    assert finish_repair(repair_of(HSMS[0], False, False, False), WITHOUT_FIRST, NOW, NOW) is None
+    assert finish_repair(repair_of(HSMS[0], has_replacement=False), WITHOUT_FIRST, NOW, NOW) is None
 
 
 def test_an_hsm_that_is_still_there_is_not_replaced():
-    situation = Situation(cluster=three_hsms(), now=NOW)
-    assert finish_repair(repair_of(HSMS[0], True, True, False), situation, NOW, NOW) is None
+    assert finish_repair(repair_of(HSMS[0]), Situation(cluster=three_hsms(), now=NOW), NOW, NOW) is None
 
 
 def test_a_key_is_not_repaired_without_a_passed_check():
-    assert finish_repair(repair_of("kek", *[True] * 7, False), WITHOUT_FIRST, NOW, NOW) is None
+    assert finish_repair(repair_of("kek"), WITHOUT_FIRST, NOW, NOW) is None
 
 
 async def test_sync_does_not_blame_a_removed_hsm(tmp_path):

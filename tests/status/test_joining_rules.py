@@ -118,7 +118,7 @@ def test_a_failed_hsm_gets_a_replacement_first_and_only_one():
     joining = replace(neighbour, state=HsmState.CREATE_IN_PROGRESS)
     assert advice(cluster=replace(three_hsms(), hsms=(degraded, second, joining))) == {f"hsmctl hsm wait {CLUSTER}"}
     replaced = replace(three_hsms(), hsms=(degraded, second, neighbour))
-    assert advice(cluster=replaced) == {f"hsmctl sync check {CLUSTER}"}
+    assert advice(cluster=replaced) == {add}
 
 
 def test_zones_and_types_are_judged_only_where_they_matter():
@@ -208,12 +208,9 @@ def test_stored_sentences_stay_apart_and_name_their_check():
 
 def test_the_step_that_sets_a_hold_is_skipped_only_under_a_known_hold():
     hold = Hold(cluster_id=CLUSTER, reason="r", set_at=NOW, set_by="ops")
-    for outcome, step in (
-        (Ok(hold), "Check again at 02:25 UTC"),
-        (Ok(None), "Block deletions"),
-        (Failed(Denied("x")), "Block deletions"),
-    ):
-        assert problems(found(KEY), hold=outcome)[0].remedy.fix.title == step
+    for outcome, is_due in ((Ok(hold), False), (Ok(None), True), (Failed(Denied("x")), True)):
+        set_hold, *_ = problems(found(KEY), hold=outcome, has_cli_host=False)[0].remedy.steps
+        assert set_hold.due is is_due
 
 
 def test_a_failed_check_counts_unless_its_own_problems_were_stored():

@@ -315,3 +315,9 @@ FAULTS: dict[str, Fault] = {
     "net-prefixes": _network("dx-narrow-prefix", *ALL),
     "net-certificate": _refused,
 }
+
+
+def allow_new_hsms(world):
+    """Give the cluster a subnet in the AZ of each HSM, so that a replacement can be planned."""
+    cluster = world.plane.held[CLUSTER]
+    world.plane.held[CLUSTER] = replace(cluster, subnets={hsm.zone: hsm.subnet_id for hsm in cluster.hsms})

@@ -122,8 +122,8 @@ class Facts:
     """The cluster's clients whose settings lack `source`, so that their network paths cannot be checked."""
     checked_users: tuple[str, ...] = ("",)
     """The crypto users whose keys a complete check lists; the empty name stands for any."""
-    has_stored_password: bool = True
-    """Whether the first of them can log in without a prompt."""
+    has_cli_host: bool = True
+    """Whether a client host can run cloudhsm-cli for this cluster."""
     retired_users: frozenset[str] = frozenset()
     """The users who are meant to stay locked, in lower case."""
     accepted_users: frozenset[str] = frozenset()
@@ -243,7 +243,7 @@ class Facts:
             price_per_hour=self.price_per_hour,
             password_command=self.password_command,
             checked_users=self.checked_users,
-            has_stored_password=self.has_stored_password,
+            has_cli_host=self.has_cli_host,
             section=self.section,
         )
 

@@ -1,11 +1,11 @@
 """Attaches to each problem of a cluster the steps that the operator should take; `cluster_status` calls it.
 
 `sync/rules/advice/next_steps.py` decides the steps from the cluster's whole *situation*, because they depend on each
-other. For a key that is missing on one HSM, for example, they include setting a hold and replacing that HSM, and which
-is *due* depends on what was done already.
+other. For a key that is missing on one HSM, for example, they include replacing that HSM and releasing a hold, and
+which is *due* depends on what was done already.
 
 This module chooses the rule for each problem, and stores the result as its `Remedy`. A *repair* is the same steps as
-the numbered list that the terminal UI shows.
+the terminal UI shows them.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from hsmctl.sync.rules.advice.next_steps import (
     hold_step,
     moving_hsm_step,
     size_steps,
+    uncounted_hsm_steps,
     with_next_steps,
     with_resumption,
 )
@@ -160,6 +161,8 @@ def _with_hsm_steps(problem: Problem, situation: Situation, facts: Facts) -> Pro
     steps: Steps = ()
     if hsm in situation.failed_hsms:
         steps = with_resumption(failed_hsm_steps(hsm, situation), situation)
+    elif problem.cause is Cause.NO_METRIC and problem.severity is StatusSeverity.UNKNOWN:
+        steps = with_resumption(uncounted_hsm_steps(situation), situation)
     elif problem.severity is StatusSeverity.PENDING and not hsm.state.settled:
         steps = (moving_hsm_step(hsm, situation),)
     return _with_steps(problem, steps, repair_of_hsm(hsm, steps, situation))
@@ -183,7 +186,7 @@ def _with_steps(problem: Problem, steps: Sequence[NextStep], repair: Repair | No
     """Make these steps the problem's remedy; without steps, return the problem unchanged.
 
     Args:
-        repair: The numbered list for the terminal UI; by default it is built from the steps.
+        repair: What the terminal UI shows; by default it is built from the steps.
     """
     if not steps:
         return problem

@@ -18,6 +18,8 @@ _MOST_NAMED = 10
 """How many further missing keys one problem names."""
 _HARMLESS_ACTIONS = (StepAction.HOLD, StepAction.CHECK, StepAction.WAIT)
 """The steps that have no condition, cost or risk: blocking deletions (a hold), checking again, and waiting."""
+_FIRST_OF_CHOICE = (StepAction.EVIDENCE, StepAction.REPLACE, StepAction.RELEASE)
+"""After one of these, the other due steps are alternatives, and begin with "Or"."""
 
 
 def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
@@ -28,10 +30,11 @@ def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
     """
     due_steps = [step for step in steps if step.due]
     fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
-    # Asking AWS Support (EVIDENCE) and replacing an HSM are alternatives, so the second gets "Or".
-    is_choice = len(fixes) > 1 and due_steps[0].action in (StepAction.EVIDENCE, StepAction.REPLACE)
-    if is_choice and not isinstance(due_steps[1], AlternativeStep):
-        fixes[1] = replace(fixes[1], says=f"Or {fixes[1].says[:1].lower()}" + fixes[1].says[1:])
+    if due_steps and due_steps[0].action in _FIRST_OF_CHOICE:
+        for position, step in enumerate(due_steps[1:], 1):
+            says = fixes[position].says
+            if not isinstance(step, AlternativeStep):
+                fixes[position] = replace(fixes[position], says=f"Or {says[:1].lower()}" + says[1:])
     return tuple(fixes)
 
 

@@ -30,7 +30,6 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import Denied, HsmctlError, TimedOut, Unreachable
 from hsmctl.base.evidence import Failed, Ok, Outcome
 from hsmctl.base.fanout import fan_out, run_within
-from hsmctl.base.secret import is_stored
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.change.rules.operation import Operation, OperationState
@@ -555,7 +554,7 @@ class EvidenceChecks(Service):
             unhealthy=evidence.unhealthy,
             key_counts=evidence.series.get(KEY_METRIC, {}),
             user_counts=evidence.series.get(USER_METRIC, {}),
-            has_stored_password=is_stored(self.connection.context_of(cluster).password),
+            has_cli_host=bool(self.connection.host_names(cluster)),
             has_client_hosts=has_client_host(self.connection.context_of(cluster)),
             price_per_hour=self.context.price_per_hour,
             checked_users=self.connection.context_of(cluster).checked_users,

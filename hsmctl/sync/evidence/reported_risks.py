@@ -36,7 +36,6 @@ class ReportedRisks(Service):
         """
         if not has_keys(situation.cluster):
             return {}
-        known_ids = failed_hsm_ids(situation.cluster, situation.unhealthy)
         situation = replace(situation, unhealthy={*situation.unhealthy, *situation.uncounted_ids})
         failed_ids = sorted(failed_hsm_ids(situation.cluster, situation.unhealthy))
         failed_counts = self._failed_counts(situation, failed_ids, deadline) if failed_ids else {}
@@ -47,7 +46,7 @@ class ReportedRisks(Service):
         hsms = [situation.leaving(hsm_id) for hsm_id in sorted(hsm_ids)]
         notes = [hsm.last_counts().observation(hsm.hsm_id, situation.now) for hsm in hsms if hsm.has_unnoted_surplus]
         self.note(situation.cluster.cluster_id, hsms, situation.observations, notes)
-        return {hsm_id: failed_counts[hsm_id] for hsm_id in known_ids}
+        return failed_counts
 
     def note(
         self,

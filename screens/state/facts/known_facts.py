@@ -27,7 +27,7 @@ from hsmctl.screens.state.facts.running_change import RunningChange
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.facts.watched_hsms import WatchedHsms
 from hsmctl.screens.state.facts.watched_links import WatchedLinks
-from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan, without_checklist
+from hsmctl.screens.state.facts.watched_repairs import WatchedRepairs, with_running_plan
 from hsmctl.status.rules.causes import adjust_for_repairs
 from hsmctl.status.rules.facts import Comparison, Facts
 from hsmctl.status.rules.own_check import is_overtaken, with_check, with_cluster
@@ -140,7 +140,7 @@ class KnownFacts:
         statuses = {cluster_id: status for cluster_id, (_, status) in self._status_cache.items()}
         checks = dict(fleet.checks)
         for cluster_id, status in statuses.items():
-            self.repairs.watch(status, _changes_of(status.cluster, changes), now)
+            self.repairs.watch(status, now)
             if cluster_id in self._status_facts:
                 self.links.watch(status, now)
             if status.facts:
@@ -169,18 +169,14 @@ class KnownFacts:
         cluster = status.cluster
         planned = status.facts.planned if status.facts else None
         is_journal_read = status.facts is not None and isinstance(status.facts.open_operations, Ok)
-        has_failed_run = any(run.error for run in _changes_of(cluster, fleet.unread_runs))
-        is_interrupted = has_failed_run or any(problem.cause is Cause.INTERRUPTED for problem in status.problems)
         problems = []
         for problem in map(in_change_words, allow_time_to_activate(status.problems, planned, now)):
             if problem.cause is Cause.HELD and fleet.awaits_first_readings(cluster):
                 problems.append(replace(problem, remedy=_NOT_YET_KNOWN))
             elif problem.cause is Cause.HELD and not is_journal_read:
                 problems.append(replace(problem, remedy=_NOT_KNOWN))
-            elif is_interrupted and not changes:
-                problems.append(without_checklist(problem))
             else:
-                problems.append(with_running_plan(self.repairs.with_remaining_steps(problem, changes), changes))
+                problems.append(with_running_plan(problem, changes))
         return adjust_for_repairs(problems, now, is_checking=cluster.cluster_id in fleet.step_checks)
 
     def planned_change(self, cluster_id: str, status_facts: Facts | None) -> PlannedChange | None:

@@ -11,7 +11,7 @@ from support.world import CLUSTER, HSMS, NOW, World, three_hsms
 from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Ok
-from hsmctl.base.settings.hints import config_set
+from hsmctl.base.settings.hints import ClusterSection, config_set
 from hsmctl.change.storage import Hold
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import UserDefect
@@ -23,12 +23,16 @@ from hsmctl.status.rules.status import cluster_status
 from hsmctl.sync.rules.advice.next_steps import failed_hsm_steps, with_next_steps
 from hsmctl.sync.rules.advice.situation import EVIDENCE_SAVED, READING_FAILED, EarlierActions, Purchase, Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import (
+    COPYING,
     KEY_METRIC,
     LASTING_GAP,
+    USER_METRIC,
     EvidenceKind,
     EvidenceLevel,
+    StepAction,
     SyncFinding,
     SyncSeverity,
+    due_step,
 )
 from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
 from hsmctl.sync.rules.evidence.problem_findings import current_finding, merge_with_earlier_checks
@@ -48,6 +52,8 @@ CHECKED = Observation(
     at=NOW, scope=Scope(hsms=(GOOD.hsm_id, NEW.hsm_id)), verdict="no difference seen", key_count=ListedKeyCount(1, 0)
 )
 STORE_PASSWORD = config_set({"passwords.bob": "secretsmanager:bob"})
+OWN_USERS = ("crypto_user",)
+THIRD = three_hsms().hsms[2]
 LISTED = ReportedKey(reference="0x1", label="kek", coverage="inconsistent", owners={"crypto_user": "full"})
 
 
@@ -71,7 +77,19 @@ def missing(lacking=(FAULTY,), holders=(GOOD,), minutes=60, name="kek", *, read=
     return look
 
 
+def situation_of(*looks, hsms=(GOOD, FAULTY), bought=(), for_keys=True, **fields):
+    fields = {"hold": HOLD, "checked_users": OWN_USERS, **fields}
+    actions = EarlierActions(purchases=bought, is_hold_for_keys=for_keys)
+    return Situation(cluster=replace(three_hsms(), hsms=hsms), now=NOW, observations=looks, actions=actions, **fields)
+
+
+def unlisted(*owners):
+    """A check that has not listed the keys of these users."""
+    return replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: list(owners)})
+
+
 def judged(*looks, hsms=(GOOD, FAULTY), hold=HOLD, bought=(), for_keys=True, held_at=HOLD.set_at, **other_facts):
+    other_facts.setdefault("checked_users", OWN_USERS)
     facts = Facts(
         cluster=replace(three_hsms(), hsms=hsms),
         at=NOW,
@@ -94,13 +112,12 @@ def due(*looks, **situation):
 def test_a_missing_key_from_the_alarm_to_the_release():
     three = (GOOD, FAULTY, NEW)
     shown = missing(holders=(GOOD, NEW), read=True)
-    assert due(missing(), hold=None) == {"sync hold set"}
-    assert due(missing(minutes=14)) == {"sync check"}
-    assert due(missing(minutes=15)) == {"sync evidence", "hsm add"}
+    assert due(missing(), hold=None) == {"hsm replace", "sync evidence"}
+    assert due(missing(minutes=14), hold=None) == {"hsm replace", "sync evidence"}
+    assert due(missing()) == {"hsm replace", "sync evidence"}
     assert due(missing(), hsms=(GOOD, FAULTY, replace(NEW, state=HsmState.CREATE_IN_PROGRESS))) == {"hsm wait"}
-    assert due(missing(), hsms=three) == {"each-hsm"}
-    assert due(shown, hsms=three) == {"sync hold release"}
-    assert due(shown, hsms=three, hold=None) == {"hsm remove"}
+    assert due(missing(), hsms=three) == {"hsm replace", "sync evidence"}
+    assert due(shown, hsms=three, hold=None) == {"hsm replace", "sync evidence"}
     assert due(shown, hsms=(GOOD, NEW), hold=None) == {"sync check"}
     assert due(hsms=(GOOD, NEW)) == {"sync check"}
     assert due(CHECKED, hsms=(GOOD, NEW)) == {"sync hold release"}
@@ -114,29 +131,54 @@ def test_evidence_is_advised_once_in_each_incident(differs_for, passed_ago, is_a
     assert ("sync evidence" in due(passed, written, missing(minutes=differs_for))) == is_advised
 
 
+@pytest.mark.parametrize("hsms", [(GOOD, FAULTY), (GOOD, FAULTY, NEW)])
 @pytest.mark.parametrize(
-    ("hsms", "named_before", "looks", "titles"),
-    [
-        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (), ["Check that the new HSM has the key"]),
-        ((GOOD, FAULTY, NEW), (FAULTY.hsm_id,), (UNREADABLE,), ["Ask AWS Support"]),
-        ((GOOD, FAULTY, NEW), (), (), ["Ask AWS Support", "Read each HSM"]),
-        ((GOOD, FAULTY), (FAULTY.hsm_id,), (), ["Ask AWS Support", "Read each HSM"]),
-    ],
+    ("looks", "titles"), [((), ["Read each HSM", "Ask AWS Support"]), ((UNREADABLE,), ["Ask AWS Support"])]
 )
-def test_without_a_suspect_only_the_replacement_of_an_earlier_one_is_verified(hsms, named_before, looks, titles):
-    cluster = replace(three_hsms(), hsms=hsms)
-    situation = Situation(cluster=cluster, now=NOW, hold=HOLD, observations=(missing(()), *looks))
-    finding = current_finding(situation.problems[0], situation.cluster)
-    (advised,) = with_next_steps([replace(finding, named_before=named_before)], situation)
+def test_without_a_suspect_each_hsm_is_read(hsms, looks, titles):
+    situation = situation_of(missing(()), *looks, hsms=hsms)
+    (advised,) = with_next_steps([current_finding(situation.problems[0], situation.cluster)], situation)
     assert [step.title for step in advised.steps if step.due] == titles
 
 
+def test_beside_an_unlisted_user_the_repair_says_whose_keys_it_must_list():
+    (problem,) = judged(unlisted("bob", "kmsuser"), missing(), hsms=(GOOD, FAULTY, THIRD), hold=None)
+    repair, support = (step for step in problem.remedy.steps if step.due)
+    assert "--repair" in repair.command
+    assert repair.says.endswith("It must list the keys of bob.")
+    assert support.title == "Ask AWS Support"
+
+
+@pytest.mark.parametrize(
+    ("looks", "situation"),
+    [((unlisted("bob"),), {"hold": None}), ((), {"for_keys": False}), ((), {"has_cli_host": False})],
+    ids=["unlisted user", "another hold", "no client host"],
+)
+def test_a_key_with_one_copy_can_get_another_although_the_repair_may_be_refused(looks, situation):
+    assert "hsm add" in due(*looks, missing(), **situation)
+    assert "hsm add" not in due(*looks, missing(), hsms=(GOOD, FAULTY, THIRD), **situation)
+    assert "hsm add" not in due(*looks, missing(), bought=(BOUGHT,), **situation)
+
+
 @pytest.mark.parametrize(("password_command", "step"), [("", "sync evidence"), (STORE_PASSWORD, "config set")])
-def test_beside_an_unlisted_user_no_removal_is_advised(password_command, step):
-    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["bob"]})
-    shown = missing(holders=(GOOD, NEW), read=True)
-    assert due(beside, missing(), password_command=password_command) == {step, "hsm add"}
-    assert due(beside, shown, hsms=(GOOD, FAULTY, NEW), password_command=password_command) == {step}
+def test_if_no_hsm_can_be_read_alone_the_unlisted_keys_must_be_listed(password_command, step):
+    looks = (unlisted("bob"), missing(holders=()), UNREADABLE)
+    assert due(*looks, hsms=(GOOD, FAULTY, THIRD), password_command=password_command) == {step}
+
+
+def test_a_key_whose_listing_was_refused_gets_another_copy_before_the_repair():
+    refused = replace(missing(), scope=replace(missing().scope, subjects=frozenset()))
+    assert due(refused, hold=None) == {"hsm add", "sync evidence"}
+    assert due(refused, hsms=(GOOD, FAULTY, NEW), hold=None) == {"hsm replace", "sync evidence"}
+
+
+def test_a_machine_without_a_client_host_leaves_the_repair_to_another():
+    (problem,) = judged(missing(), hsms=(GOOD, FAULTY, THIRD), hold=None, has_cli_host=False)
+    assert [step.title for step in problem.remedy.steps if step.due] == [
+        "Block deletions",
+        "Repair it from a machine that has a client host",
+        "Ask AWS Support",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -195,31 +237,25 @@ def due_for_failed_hsm(owner, count, *looks):
 
 def due_beside_key_store(extra_keys, purchase=BOUGHT, notes=()):
     """The step after the replacement is verified, given the faulty HSM's extra keys of KMS in each minute."""
-    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
     minutes = [NOW - ago * MINUTE for ago in range(len(extra_keys), 0, -1)]
     counts = {hsm.hsm_id: [Sample(minute, 40) for minute in minutes] for hsm in (GOOD, NEW)}
     counts[FAULTY.hsm_id] = [Sample(minute, 39 + extra) for minute, extra in zip(minutes, extra_keys, strict=True)]
-    situation = Situation(
-        cluster=replace(three_hsms(), hsms=(GOOD, FAULTY, NEW)),
-        now=NOW,
-        hold=HOLD,
-        observations=(*notes, beside, missing(holders=(GOOD, NEW), read=True)),
-        key_counts=counts,
-        actions=EarlierActions(purchases=(purchase,)),
-    )
+    looks = (*notes, unlisted("kmsuser"), missing(holders=(GOOD, NEW), read=True))
+    situation = situation_of(*looks, hsms=(GOOD, FAULTY, NEW), bought=(purchase,), key_counts=counts, hold=None)
     (advised,) = with_next_steps([current_finding(situation.problems[0], situation.cluster)], situation)
-    return next(step for step in advised.steps if not step.done and step.command.verb != "sync hold release")
+    return due_step(advised.steps)
 
 
 @pytest.mark.parametrize(
     ("extra_keys", "advice"),
     [
-        ([0] * 30, "--allow-last-copy REASON"),
-        ([0, 3, -2, 1, -3] * 6, "The changing counts can hide"),
+        ([0] * 30, "--repair"),
+        ([0, 3, -2, 1, -3] * 6, "--repair"),
+        ([-1] * 30, f"hsm remove {FAULTY.hsm_id} --allow-unequal REASON --allow-last-copy REASON"),
         ([1] * 30, f"Do not remove {FAULTY.hsm_id}"),
         ([], "no recent key counts"),
     ],
-    ids=["equal", "busy", "one more", "not counted"],
+    ids=["equal", "busy", "one fewer", "one more", "not counted"],
 )
 def test_beside_a_key_store_the_counts_decide_on_the_removal(extra_keys, advice):
     step = due_beside_key_store(extra_keys)
@@ -231,49 +267,42 @@ def test_a_surplus_that_a_removal_has_noted_keeps_the_hsm_in_the_advice_too():
     assert f"Do not remove {FAULTY.hsm_id}" in due_beside_key_store([0] * 30, notes=(note,)).says
 
 
-@pytest.mark.parametrize("hsms", [(GOOD, FAULTY), (GOOD, FAULTY, NEW)], ids=["before the purchase", "after it"])
-def test_beside_a_key_store_a_failed_reading_is_no_dead_end(hsms):
-    beside = replace(CHECKED, at=NOW - 2 * MINUTE, scope=Scope(), details={UNLISTED_OWNERS: ["kmsuser"]})
-    assert due(beside, missing(holders=()), UNREADABLE, hsms=hsms) == {"sync evidence", "each-hsm"}
+@pytest.mark.parametrize("third", [THIRD, NEW], ids=["before the purchase", "after it"])
+def test_beside_a_key_store_a_failed_reading_is_no_dead_end(third):
+    looks = (unlisted("kmsuser"), missing(holders=()), UNREADABLE)
+    assert due(*looks, hsms=(GOOD, FAULTY, third)) == {"sync evidence", "each-hsm"}
 
 
 def test_beside_a_key_store_the_counts_get_time_after_a_purchase():
     assert due_beside_key_store([], replace(BOUGHT, ended=NOW)).title.startswith("Check again at")
 
 
-def test_the_done_addition_names_the_az_in_which_an_hsm_has_joined():
-    problems = judged(missing(), hsms=(GOOD, FAULTY, replace(NEW, zone=GOOD.zone)))
-    (added,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
-    assert added.done
-    assert added.title == f"Add an HSM in {GOOD.zone}"
-    assert FAULTY.zone not in added.command
-
-
-def rows(*looks, **situation):
-    """The list of the only problem, a sign for each row."""
+def repair_of(*looks, **situation):
+    """The repair of the only problem."""
     (problem,) = (problem for problem in judged(*looks, **situation) if problem.follows_from is None)
-    repair = problem.remedy.repair
-    signs = ["✓" if row.is_done else "-" for row in repair.rows]
-    assert signs[repair.current] == "-"
-    signs[repair.current] = "»" if repair.is_running else "●"
-    return "".join(signs)
+    return problem.remedy.repair
 
 
-def test_the_repair_of_a_missing_key_is_one_problem_with_the_same_rows_to_the_end():
-    three = (GOOD, FAULTY, NEW)
+def only_row(*looks, **situation):
+    repair = repair_of(*looks, **situation)
+    (row,) = repair.rows
+    return repair.title, row.title.split(" hsm-")[0], repair.is_running
+
+
+def test_the_repair_of_a_missing_key_is_one_problem_with_one_row_to_the_end():
     shown = missing(holders=(GOOD, NEW), read=True)
     joining = replace(NEW, state=HsmState.CREATE_IN_PROGRESS)
     leaving = replace(FAULTY, state=HsmState.DELETE_IN_PROGRESS)
-    assert rows(missing(minutes=14), hold=None, held_at=None) == "●-✓----"
-    assert rows(missing(minutes=14)) == "✓●✓----"
-    assert rows(missing(holders=())) == "✓✓●----"
-    assert rows(missing()) == "✓✓✓●---"
-    assert rows(missing(), hsms=(GOOD, FAULTY, joining)) == "✓✓✓»---"
-    assert rows(missing(), hsms=three) == "✓✓✓✓●--"
-    assert rows(shown, hsms=three) == "✓✓✓✓✓●-"
-    assert rows(shown, hsms=three, hold=None) == "✓✓✓✓✓●-"
-    assert rows(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == "✓✓✓✓✓»-"
-    assert rows(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == "✓✓✓✓✓✓●"
+    waiting = ("Repair of kek", "Wait until AWS has finished with", True)
+    assert only_row(missing(minutes=14), hold=None, held_at=None) == ("Repair of kek", "Replace", False)
+    assert only_row(missing(), hsms=(GOOD, FAULTY, joining)) == waiting
+    assert only_row(shown, hsms=(GOOD, FAULTY, NEW)) == ("Repair of kek", "Finish replacing", False)
+    assert only_row(shown, CHECKED, hsms=(GOOD, leaving, NEW), hold=None) == waiting
+    assert only_row(shown, CHECKED, hsms=(GOOD, NEW), hold=None) == ("Repair of kek", "Check again", False)
+
+
+def test_the_deletion_of_another_hsm_is_no_running_repair():
+    assert not repair_of(missing(), hsms=(GOOD, FAULTY, replace(THIRD, state=HsmState.DELETE_IN_PROGRESS))).is_running
 
 
 def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
@@ -281,7 +310,7 @@ def test_the_faulty_hsm_stays_found_while_the_counts_cannot_name_it():
     (problem,) = open_problems([missing()], cluster, NOW)
     unnamed = replace(current_finding(problem, cluster), hsms=(), holders=())
     (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
-    assert rows(found(continued), hsms=cluster.hsms) == "✓✓✓✓●--"
+    assert repair_of(found(continued), hsms=cluster.hsms).faulty_ids == (FAULTY.hsm_id,)
 
 
 @pytest.mark.parametrize(
@@ -300,12 +329,6 @@ def test_the_sentence_keeps_the_suspect_unless_it_is_gone_or_has_the_key(hsms, h
     )
     (continued,) = merge_with_earlier_checks([unnamed], [problem], cluster, NOW)
     assert (FAULTY.hsm_id in continued.sentence) is is_named
-
-
-def test_a_step_that_was_left_out_has_no_tick():
-    shown = missing(holders=(GOOD, NEW), minutes=5, read=True)
-    assert rows(shown, hsms=(GOOD, FAULTY, NEW), hold=None, held_at=None) == "--✓✓✓●-"
-    assert rows(hsms=(GOOD, FAILED, NEW), hold=None) == "-●-"
 
 
 @pytest.mark.parametrize(("looks", "faulty"), [((missing(),), FAULTY), ((), FAILED)], ids=["lacks a key", "failed"])
@@ -329,13 +352,14 @@ def test_the_last_check_of_a_repair_is_in_progress_for_those_who_watch_it():
     assert adjust_for_repairs(problems, NOW + timedelta(days=2)) == problems
 
 
-def test_the_repair_of_a_failed_hsm_is_one_problem_with_the_same_rows_to_the_end():
+def test_the_repair_of_a_failed_hsm_is_one_problem_with_one_row_to_the_end():
     repairing = {"hold": None, "bought": (BOUGHT,)}
-    assert rows(hsms=(GOOD, FAILED), hold=None) == "●--"
-    assert rows(hsms=(GOOD, FAILED, replace(NEW, state=HsmState.CREATE_IN_PROGRESS)), **repairing) == "»--"
-    assert rows(hsms=(GOOD, FAILED, NEW), **repairing) == "✓●-"
-    assert rows(CHECKED, hsms=(GOOD, FAILED, NEW), **repairing) == "✓✓●"
-    assert rows(CHECKED, hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == "✓✓»"
+    title = f"Repair of {FAILED.hsm_id}"
+    waiting = (title, "Wait until AWS has finished with", True)
+    assert only_row(hsms=(GOOD, FAILED), hold=None) == (title, "Replace", False)
+    assert only_row(hsms=(GOOD, FAILED, replace(NEW, state=HsmState.CREATE_IN_PROGRESS)), **repairing) == waiting
+    assert only_row(hsms=(GOOD, FAILED, NEW), **repairing) == (title, "Finish replacing", False)
+    assert only_row(hsms=(GOOD, replace(FAILED, state=HsmState.DELETE_IN_PROGRESS), NEW), **repairing) == waiting
 
 
 @pytest.mark.parametrize(("cut_off", "count"), [((FAULTY,), 1), ((GOOD,), 2), ((GOOD, FAULTY), 2)])
@@ -347,20 +371,32 @@ def test_a_path_to_the_hsm_that_is_being_deleted_is_no_second_problem(cut_off, c
 
 
 @pytest.mark.parametrize(
-    "check",
+    ("check", "step"),
     [
-        replace(CHECKED, at=HOLD.set_at - MINUTE),
-        replace(CHECKED, verdict="incomplete"),
-        replace(CHECKED, key_count=None),
+        (replace(CHECKED, at=HOLD.set_at - MINUTE), "sync check"),
+        (replace(CHECKED, verdict="incomplete"), "sync check"),
+        (replace(CHECKED, key_count=None), "login"),
     ],
     ids=["before the hold", "not passed", "without keys"],
 )
-def test_only_a_passed_check_of_the_keys_after_the_hold_leads_to_its_release(check):
-    assert due(check, hsms=(GOOD, NEW)) == {"sync check"}
+def test_only_a_passed_check_of_the_keys_after_the_hold_leads_to_its_release(check, step):
+    assert due(check, hsms=(GOOD, NEW)) == {step}
 
 
-def test_a_hold_for_another_reason_is_not_released_while_a_key_is_missing():
-    assert "sync hold release" not in due(missing(), for_keys=False)
+def test_without_a_client_host_equal_counts_lead_to_the_release():
+    assert due(replace(CHECKED, key_count=None), hsms=(GOOD, NEW), has_cli_host=False) == {"sync hold release"}
+
+
+@pytest.mark.parametrize(("minutes", "for_keys"), [(60, False), (20, True)], ids=["another reason", "an earlier key"])
+def test_the_release_of_another_hold_names_who_set_it(minutes, for_keys):
+    for problem in judged(missing(minutes=minutes), hsms=(GOOD, FAULTY, THIRD), for_keys=for_keys):
+        release = due_step(problem.remedy.steps)
+        assert release.says == "Only if ops, who set it, no longer needs it."
+        assert release.command.endswith("--reason REASON")
+
+
+def test_another_hold_stays_while_aws_may_copy_the_key():
+    assert "sync hold release" not in due(missing(minutes=14), for_keys=False)
 
 
 def test_at_most_one_hsm_is_bought():
@@ -371,7 +407,7 @@ def test_at_most_one_hsm_is_bought():
 
 
 def later_additions(kind, lacking, *looks, hsms=(GOOD, FAULTY, NEW), bought=(), for_keys=True):
-    """The `hsm add` that is due for a key or a gap in the counts, first found after NEW had joined."""
+    """The purchase that is due for a key or a gap in the counts, first found after NEW had joined."""
     finding = SyncFinding(
         kind,
         KEY_METRIC,
@@ -384,15 +420,9 @@ def later_additions(kind, lacking, *looks, hsms=(GOOD, FAULTY, NEW), bought=(), 
     )
     if kind is EvidenceKind.KEY:
         finding = replace(finding, name="later", cause="missing", first_hsms=tuple(hsm.hsm_id for hsm in hsms))
-    situation = Situation(
-        cluster=replace(three_hsms(), hsms=hsms),
-        now=NOW,
-        hold=HOLD,
-        observations=(*looks, CHECKED),
-        actions=EarlierActions(purchases=bought, is_hold_for_keys=for_keys),
-    )
+    situation = situation_of(*looks, CHECKED, hsms=hsms, bought=bought, for_keys=for_keys)
     (advised,) = with_next_steps([finding], situation)
-    return [step.command for step in advised.steps if step.due and step.command.verb == "hsm add"]
+    return [step.command for step in advised.steps if step.title.startswith(("Add", "Replace"))]
 
 
 @pytest.mark.parametrize("kind", [EvidenceKind.KEY, EvidenceKind.COUNT])
@@ -411,17 +441,15 @@ def test_an_hsm_that_was_added_for_something_else_is_no_replacement():
     assert later_additions(key, FAULTY, bought=(replace(BOUGHT, beside=(FAULTY.hsm_id, "hsm-gone")),))
 
 
-def test_of_two_faulty_hsms_only_the_one_without_a_replacement_gets_one():
+def test_of_two_faulty_hsms_the_one_with_a_replacement_is_repaired_first():
     problems = judged(missing((FAULTY, GOOD), (NEW,), read=True), hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,))
-    (add,) = (step for problem in problems for step in problem.remedy.steps if step.title.startswith("Add"))
-    assert add.title == f"Add an HSM in {GOOD.zone}"
+    assert due_step(problems[0].remedy.steps).title == f"Finish replacing {FAULTY.hsm_id}"
 
 
 def test_a_key_that_nothing_can_show_is_handed_on():
     guessed = missing(holders=())
-    assert due(guessed) == {"sync evidence", "each-hsm"}
-    assert due(guessed, UNREADABLE) == {"sync evidence"}
-    assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(replace(BOUGHT, ended=NOW),)) == {"sync check"}
+    assert due(guessed) == {"sync evidence", "hsm replace"}
+    assert due(guessed, UNREADABLE) == {"sync evidence", "hsm add"}
     assert due(guessed, UNREADABLE, hsms=(GOOD, FAULTY, NEW), bought=(BOUGHT,)) == {"sync evidence"}
 
 
@@ -433,37 +461,133 @@ def passed_reading():
 
 
 def test_a_reading_from_just_before_the_loss_is_repeated():
-    assert due(passed_reading(), missing(holders=())) == {"sync evidence", "each-hsm"}
+    assert due(passed_reading(), missing(holders=())) == {"sync evidence", "hsm replace"}
 
 
 def test_a_reading_that_cannot_list_the_key_is_not_repeated():
     reading = passed_reading()
     as_another_user = replace(reading, scope=replace(reading.scope, subjects=frozenset({keys_of("ann")})))
-    assert due(as_another_user, missing(holders=())) == {"sync evidence"}
+    assert due(as_another_user, missing(holders=())) == {"sync evidence", "hsm add"}
 
 
 def test_a_reading_that_contradicted_the_report_is_not_repeated():
     guessed = missing(holders=())
     reading = replace(passed_reading(), sightings={guessed.findings[0].problem_id: Sighting.IN_ORDER})
-    assert due(reading, guessed) == {"sync evidence"}
+    assert due(reading, guessed) == {"sync evidence", "hsm add"}
 
 
-@pytest.mark.parametrize(("minutes", "verbs"), [(0.5, {"sync check"}), (15, {"sync evidence", "hsm add"})])
+GAP = SyncFinding(
+    EvidenceKind.COUNT,
+    KEY_METRIC,
+    "1 key behind",
+    SyncSeverity.DRIFT,
+    EvidenceLevel.CONTROL,
+    cause=LASTING_GAP,
+    hsms=(FAULTY.hsm_id,),
+    since=NOW - 30 * MINUTE,
+)
+
+
+def due_for_gap(*looks, hsms=(GOOD, FAULTY, THIRD), gap=GAP, **fields):
+    fields = {"hold": None, **fields}
+    (advised,) = with_next_steps([gap], situation_of(*looks, hsms=hsms, **fields))
+    return [step.command or step.title for step in advised.steps if step.due]
+
+
+def verbs_of(steps):
+    return [getattr(step, "verb", step) for step in steps]
+
+
+@pytest.mark.parametrize(("minutes", "verbs"), [(0.5, ["sync check"]), (15, ["sync evidence", "hsm replace"])])
 def test_a_gap_in_the_counts_leads_to_a_new_hsm_only_after_a_check_15_minutes_later(minutes, verbs):
-    gap = SyncFinding(
-        EvidenceKind.COUNT,
-        KEY_METRIC,
-        "1 key behind",
-        SyncSeverity.DRIFT,
-        EvidenceLevel.CONTROL,
-        cause=LASTING_GAP,
-        hsms=(FAULTY.hsm_id,),
-        since=NOW - 30 * MINUTE,
+    assert verbs_of(due_for_gap(replace(CHECKED, at=GAP.since + minutes * MINUTE))) == verbs
+
+
+def test_a_gap_leads_to_the_listing_of_the_unlisted_owner():
+    assert due_for_gap(unlisted("bob", "kmsuser"), password_command=STORE_PASSWORD) == [STORE_PASSWORD]
+
+
+@pytest.mark.parametrize(
+    ("owners", "overrides"),
+    [((), "--allow-unequal REASON"), (("kmsuser",), "--allow-unequal REASON --allow-last-copy REASON")],
+)
+def test_a_gap_that_nobody_can_list_leaves_the_reasons_of_the_replacement_blank(owners, overrides):
+    _, replacement = due_for_gap(unlisted(*owners))
+    assert replacement == f"hsmctl hsm replace {FAULTY.hsm_id} {overrides} --cluster {CLUSTER}"
+
+
+def test_a_hold_is_released_before_the_replacement_for_a_gap():
+    assert verbs_of(due_for_gap(unlisted("kmsuser"), hold=HOLD)) == ["sync evidence", "sync hold release"]
+
+
+@pytest.mark.parametrize(
+    ("ended_ago", "counted", "verbs"),
+    [
+        (20, (GOOD, NEW), ["sync evidence", "hsm remove"]),
+        (5, (GOOD, NEW), ["sync check"]),
+        (20, (GOOD,), ["sync evidence"]),
+    ],
+)
+def test_an_hsm_that_was_added_for_a_gap_takes_the_place_once_it_is_counted(ended_ago, counted, verbs):
+    counts = {hsm.hsm_id: [Sample(NOW, 5)] for hsm in counted}
+    bought = (replace(BOUGHT, ended=NOW - ended_ago * MINUTE),)
+    assert verbs_of(due_for_gap(CHECKED, hsms=(GOOD, FAULTY, NEW), bought=bought, key_counts=counts)) == verbs
+
+
+def test_no_second_hsm_is_bought_for_a_gap():
+    assert verbs_of(due_for_gap(CHECKED, hsms=(GOOD, FAULTY), bought=(BOUGHT,))) == ["sync evidence"]
+
+
+@pytest.mark.parametrize(
+    ("metric", "listing"),
+    [
+        (KEY_METRIC, "Ask the owners of the keys to list them"),
+        (USER_METRIC, "Ask the cluster's administrator to list the users"),
+    ],
+)
+def test_without_a_client_host_a_gap_leads_to_the_hold_and_to_those_who_can_list(metric, listing):
+    gap = replace(GAP, name=metric)
+    assert verbs_of(due_for_gap(gap=gap, has_cli_host=False)) == ["sync hold set", listing, "sync evidence"]
+    assert verbs_of(due_for_gap(gap=gap, has_cli_host=False, hold=HOLD)) == [listing, "sync evidence"]
+
+
+def test_a_check_that_has_listed_no_keys_is_not_advised_again():
+    (check,) = due_for_gap(replace(CHECKED, key_count=None))
+    assert check.options["--via"] == "login"
+
+
+def test_a_gap_asks_for_a_crypto_user_once_a_check_has_needed_one():
+    without_user = {"checked_users": ("",), "section": ClusterSection("orders")}
+    assert verbs_of(due_for_gap(**without_user)) == ["sync check"]
+    assert verbs_of(due_for_gap(replace(CHECKED, key_count=None), **without_user)) == ["config set"]
+
+
+@pytest.mark.parametrize("cause", ["", COPYING])
+@pytest.mark.parametrize("since", [None, NOW - 2 * MINUTE])
+def test_the_time_to_check_again_does_not_slide(cause, since):
+    young_gap = replace(GAP, severity=SyncSeverity.NOTE, cause=cause, since=since)
+    situation = situation_of()
+    (advised,) = with_next_steps([young_gap], situation)
+    (later,) = with_next_steps([young_gap], replace(situation, now=NOW + 5 * MINUTE))
+    assert advised.steps[0].action is StepAction.WAIT
+    assert later.steps == advised.steps
+
+
+@pytest.mark.parametrize(
+    ("own_keys", "own_free_users", "may_wait"),
+    [(40, 900, True), (None, None, False), (40, None, False), (39, 900, False), (40, 901, False)],
+    ids=["equal", "no counts", "no count of users", "fewer keys", "fewer users"],
+)
+def test_waiting_for_aws_is_enough_only_if_the_last_counts_are_equal(own_keys, own_free_users, may_wait):
+    def counts(others, own):
+        values = {GOOD.hsm_id: others, THIRD.hsm_id: others, FAILED.hsm_id: own}
+        minutes = [NOW - ago * MINUTE for ago in range(30, 0, -1)]
+        return {hsm_id: [Sample(minute, value) for minute in minutes] for hsm_id, value in values.items() if value}
+
+    situation = situation_of(
+        hsms=(GOOD, FAILED, THIRD), hold=None, key_counts=counts(40, own_keys), user_counts=counts(900, own_free_users)
     )
-    check = replace(CHECKED, at=gap.since + minutes * MINUTE)
-    situation = Situation(cluster=three_hsms(), now=NOW, hold=HOLD, observations=(check,))
-    (advised,) = with_next_steps([gap], situation)
-    assert {step.command.verb for step in advised.steps if step.due} == verbs
+    assert ("You can also wait" in failed_hsm_steps(FAILED, situation)[0].says) is may_wait
 
 
 def test_an_hsm_with_the_last_copy_of_another_key_is_not_removed():
@@ -477,10 +601,8 @@ def test_no_change_of_hsms_is_due_beside_an_interrupted_operation():
     situation = {"hold": None, "open_operations": Ok(["01ABC"])}
     three = (GOOD, FAILED, NEW)
     assert due(hsms=(GOOD, FAILED), **situation) == {"operation resume"}
-    assert due(hsms=three, **situation) == {"sync check"}
-    assert due(CHECKED, hsms=three, **situation) == {"operation resume"}
+    assert due(hsms=three, **situation) == {"operation resume"}
     failed = judged(CHECKED, hsms=three, **situation)[0]
-    assert failed.remedy.repair.current == 2
     assert failed.remedy.repair.progress == ""
     assert failed.remedy.repair.due.command == failed.remedy.fix.command == "hsmctl operation resume 01ABC"
 
@@ -492,23 +614,15 @@ def test_an_interrupted_operation_is_listed_before_the_client_that_it_left_outda
     assert verbs.index("operation resume") < verbs.index("client configure")
 
 
-def test_a_failed_hsm_is_replaced_checked_and_removed():
+def test_a_failed_hsm_is_repaired_unless_another_hold_keeps_it():
     three = (GOOD, FAILED, NEW)
     assert due(hsms=(GOOD, FAILED), hold=None) == {"hsm replace"}
-    assert due(hsms=three, hold=None, has_client_hosts=True) == {"hsm replace"}
-    assert due(hsms=three, hold=None) == {"sync check"}
+    assert due(hsms=three, hold=None) == {"hsm replace"}
+    assert due(hsms=three, hold=None, has_cli_host=False) == {"hsm replace"}
     assert due(CHECKED, hsms=three, hold=None) == {"hsm replace"}
     assert due(CHECKED, missing(), hsms=three) == {"hsm replace"}
     assert due(CHECKED, missing(), hsms=three, for_keys=False) == {"sync hold release"}
     assert due(CHECKED, missing(), hsms=three, hold=None) == {"hsm replace"}
-
-
-@pytest.mark.parametrize(
-    ("situation", "verb"),
-    [({}, "hsm replace"), ({"has_stored_password": False}, "hsm add"), ({"for_keys": False}, "hsm add")],
-)
-def test_the_single_steps_stay_where_a_repair_would_be_refused(situation, verb):
-    assert due(missing(), has_client_hosts=True, **situation) == {verb, "sync evidence"}
 
 
 def test_the_only_hsm_is_removed_after_its_replacement():
@@ -525,10 +639,9 @@ def replacing(counts, key=LISTED, via="login"):
     return [step["command"] for step in finding["next_steps"] if step["action"] == "replace"]
 
 
-def test_each_hsm_that_lacks_the_key_gets_a_new_one_in_its_zone():
-    add, _, remove = replacing((5, 4, 4))
-    assert add.startswith(f"hsmctl hsm add {CLUSTER} --zone eu-central-1b --zone eu-central-1c")
-    assert remove.startswith(f"hsmctl hsm remove {HSMS[1]} {HSMS[2]} --allow-unequal REASON")
+def test_hsms_that_lack_the_key_are_repaired_in_turn():
+    (repair,) = replacing((5, 4, 4))
+    assert repair.startswith(f"hsmctl hsm replace {HSMS[1]} --repair")
 
 
 def test_no_hsm_is_removed_while_the_faulty_one_is_unknown():
@@ -536,10 +649,10 @@ def test_no_hsm_is_removed_while_the_faulty_one_is_unknown():
     assert command.startswith(f"hsmctl sync check {CLUSTER} --via each-hsm")
 
 
-def test_another_users_key_is_verified_by_the_counts():
+def test_no_reading_is_advised_for_another_users_key():
     commands = replacing((5, 4, 5), replace(LISTED, coverage="full"))
+    assert commands
     assert not any("each-hsm" in command for command in commands)
-    assert HSMS[1] in commands[-1]
 
 
 @pytest.mark.parametrize(

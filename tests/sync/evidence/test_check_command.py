@@ -269,7 +269,7 @@ def test_the_keys_that_one_hsm_lacks_are_one_short_problem(command: str) -> None
     _, others, effect, _, step, *_ = text[text.index("× lab: Key") :].splitlines()
     assert others == "  Also missing: key-1, key-2"
     assert "Do not delete" in effect
-    assert step.startswith(f"  next: hsmctl sync hold set {CLUSTER}")
+    assert step.startswith(f"  next: hsmctl hsm replace {HSMS[1]} --repair")
     assert "hold release" not in text
     wide = hsmctl(made, *command.split(), "-o", "wide", context=PROD).out
     assert wide.count("cluster-coverage") == 3

@@ -53,7 +53,7 @@ def test_a_quorum_that_differs_and_has_too_few_approvers_is_switched_off() -> No
 @pytest.mark.parametrize(("label", "name"), [("db-kek", "db-kek"), ("", "0x01")])
 def test_the_reason_of_a_hold_names_the_key_by_its_label(label: str, name: str) -> None:
     [finding] = judge(replace(HEALTHY, keys=(replace(KEY, label=label, coverage="inconsistent"),))).findings
-    [finding] = with_next_steps([finding], Situation(cluster=three_hsms(), now=NOW))
+    [finding] = with_next_steps([finding], Situation(cluster=three_hsms(), now=NOW, has_cli_host=False))
     assert finding.fix.command.endswith(f"--reason 'key {name} differs between HSMs'")
 
 

@@ -74,7 +74,7 @@ def test_the_refusal_alone_shows_that_a_key_is_missing(world, message, name):
     ran = world.run(*CHECK)
     assert ran.code == 1
     assert f"Key {name} is not on every HSM" in ran.out
-    assert "sync hold set" in ran.out
+    assert "--via each-hsm" in ran.out
     assert "disable" not in ran.out + ran.err
 
 

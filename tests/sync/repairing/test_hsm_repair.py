@@ -456,13 +456,15 @@ def test_a_last_copy_that_appears_during_the_wait_stops_the_purchase(beside_kms)
 
 
 @pytest.mark.parametrize(
-    "setting", [{"unlisted_owner": "cu_vault"}, {"unlisted_owner": "kmsuser", "reads_each_hsm": False}], ids=str
+    ("setting", "can_be_asked"),
+    [({"unlisted_owner": "cu_vault"}, True), ({"unlisted_owner": "kmsuser", "reads_each_hsm": False}, False)],
+    ids=str,
 )
-def test_keys_that_cannot_be_compared_refuse_it_before_the_purchase(setting):
+def test_keys_that_cannot_be_compared_refuse_it_before_the_purchase(setting, can_be_asked):
     with incident_with(**setting) as incident:
         incident.lose_key()
         incident.assert_stopped(incident.repair(), "has already missed a key", bought=0)
-        assert not any("--repair" in line for line in incident.advice())
+        assert any("--repair" in line for line in incident.advice()) is can_be_asked
 
 
 def test_a_missing_key_of_kms_could_hide_a_last_copy(beside_kms):

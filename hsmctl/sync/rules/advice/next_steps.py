@@ -5,10 +5,11 @@ one is `due`; if several are due, the operator chooses. Nothing is stored as don
 `Situation`, which has the cluster, the journal and the stored results of earlier checks (`observations`).
 
 The advice for an HSM that has failed or lacks a key is `hsm replace --repair`. Where that is known to be refused, it is
-the single steps: hold, wait, add an HSM, verify it, release the hold, and remove the old HSM.
+the one step that removes the obstacle. No advice depends on whether a password is stored or typed.
 
-A *faulty* HSM lacks a key, and a *failed* HSM is degraded, unhealthy or mute.
- A *purchase* is an HSM that hsmctl has ordered.
+A *faulty* HSM lacks a key, and a *failed* HSM is degraded, unhealthy or mute. A *purchase* is an HSM that hsmctl has
+ordered.
+
 A check learns of keys in three ways: from CloudWatch's key *counts* of each HSM, from a *listing* of one crypto user's
 keys, or from a *reading* of each HSM separately. The keys of users that were not listed (`unlisted_owners`) show only
 in the counts.
@@ -24,27 +25,30 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 
 from hsmctl.aws.cluster import Hsm, HsmState
-from hsmctl.base.command import Blank, Command, OptionValue, change_commands
+from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
 from hsmctl.cluster.rules.count_gaps import SETTLED
+from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
 from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.host.rules.user import KMS_USER, UserDefect
 from hsmctl.net.rules.finding import NetVerdict
 from hsmctl.net.rules.past_probe import BY_CONNECTION, past_probes
-from hsmctl.state.rules.observation import RECENT
+from hsmctl.state.rules.observation import NEVER, RECENT
+from hsmctl.state.rules.roster import FIRST_METRICS
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.left_over import LeftOver
 from hsmctl.sync.rules.advice.problem_end import ProblemEnd
-from hsmctl.sync.rules.advice.situation import Purchase, Situation
+from hsmctl.sync.rules.advice.situation import Purchase, Situation, repaired_hsm
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     COPYING,
     GONE,
     KEY_METRIC,
     LASTING_GAP,
+    USER_METRIC,
     AlternativeStep,
     EvidenceKind,
     EvidenceLevel,
@@ -78,6 +82,11 @@ _REFUSAL_LASTS = timedelta(hours=1)
 """For how long a repair that AWS has refused is not advised again."""
 _AWS_IGNORES_HOLDS = "No hold stops AWS from replacing that HSM, so this is urgent."
 _REPLACEMENT_DID_NOT_HELP = "An HSM was added for this already, and that did not repair it."
+_LISTINGS_BY_HAND = {
+    KEY_METRIC: ("Ask the owners of the keys to list them", "key list --verbose", "key"),
+    USER_METRIC: ("Ask the cluster's administrator to list the users", "user list", "user"),
+}
+"""For a count that differs: whom to ask, their command of cloudhsm-cli, and what it lists."""
 
 
 def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tuple[SyncFinding, ...]:
@@ -94,7 +103,7 @@ def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tu
     for number, finding in enumerate(findings):
         group = finding.kind, finding.cause, finding.hsms
         if number < MOST_DETAILED or finding.cause not in (MISSING, LOST) or group not in steps_by_group:
-            steps_by_group[group] = _steps_for_finding(finding, situation)
+            steps_by_group[group] = _with_key_checks(_steps_for_finding(finding, situation), finding, situation)
         advised_findings.append(replace(finding, steps=steps_by_group[group]))
     # Between the release of a hold and the removal that it was released for, no new hold is advised.
     all_steps = (changing_cluster_steps(situation), *(finding.steps for finding in advised_findings))
@@ -111,20 +120,44 @@ def with_next_steps(findings: Sequence[SyncFinding], situation: Situation) -> tu
 
 
 def with_resumption(steps: Steps, situation: Situation) -> Steps:
-    """Return the steps with `operation resume` due first, if an interrupted operation blocks the due step."""
+    """Return the steps with the end of an interrupted operation due first, if that blocks the due step."""
     blocked_step = next((step for step in steps if _CHANGES_OF_HSMS.intersection(_due_verbs((step,)))), None)
     if blocked_step is None or not situation.interrupted:
         return steps
-    command = Command("operation resume", situation.interrupted[0], cluster=None)
-    resume = NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
     position = steps.index(blocked_step)
     waiting_steps = [replace(step, due=False) for step in steps]
-    return (*waiting_steps[:position], resume, *waiting_steps[position:])
+    return (*waiting_steps[:position], _ending_step(situation.interrupted[0], situation), *waiting_steps[position:])
+
+
+def _ending_step(operation_id: str, situation: Situation) -> NextStep:
+    """Return the step that resumes an operation, or abandons one whose deletion counts on an HSM that has failed.
+
+    A repair is always resumed, because it ends by itself if it is refused.
+    """
+    operation = next((each for each in situation.actions.operations if each.operation_id == operation_id), None)
+    if operation and not repaired_hsm(operation.plan):
+        leaving_ids = {deletion.hsm for deletion in hsm_deletions(record.step for record in operation.left)}
+        kept_ids = [hsm.hsm_id for hsm in situation.failed_hsms if hsm.hsm_id not in leaving_ids]
+        if leaving_ids and kept_ids:
+            options = {"--reason": f"{some_hsms(kept_ids)} failed"}
+            command = Command("operation abandon", operation_id, cluster=None, options=options)
+            says = f"It blocks other changes, and cannot delete an HSM before the repair of {some_hsms(kept_ids)}."
+            return NextStep(StepAction.REPAIR, "Abandon the operation", says, command, due=True)
+    command = Command("operation resume", operation_id, cluster=None)
+    return NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
 
 
 def _due_verbs(steps: Steps) -> list[str]:
     """Return the command names, such as `hsm remove`, of the steps that are due."""
     return [step.command.verb for step in steps if step.due and isinstance(step.command, Command)]
+
+
+def _with_key_checks(steps: Steps, finding: SyncFinding, situation: Situation) -> Steps:
+    """Return the steps of a problem with keys, in which each plain check is one that lists the keys."""
+    if finding.kind is not EvidenceKind.KEY and (finding.name, finding.cause) != (KEY_METRIC, LASTING_GAP):
+        return steps
+    plain_check = Command("sync check", cluster=situation.cluster.cluster_id)
+    return tuple(replace(step, command=situation.key_check) if step.command == plain_check else step for step in steps)
 
 
 def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
@@ -135,8 +168,7 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     if hsm and finding.kind is EvidenceKind.CONNECTION:
         return (moving_hsm_step(hsm, situation),)
     if finding.cause == COPYING:
-        made_at = finding.made_after or finding.since or situation.now
-        return _mark_due(_check_later_step(made_at + SETTLED, situation, _AWS_COPIES_KEYS))
+        return _mark_due(_settling_step(finding.made_after or finding.since, situation, _AWS_COPIES_KEYS))
     is_cut_off = finding.kind is EvidenceKind.CONNECTION and finding.source is not EvidenceLevel.CONTROL
     if is_cut_off and not finding.listed_by and situation.failed_hsms and len(situation.remaining_hsms(())) < 2:
         return changing_cluster_steps(situation)
@@ -154,8 +186,8 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
         if finding.cause in (MISSING, LOST):
             return _MissingKeyAdvice(finding, situation).steps()
         return _differing_key_steps(finding, situation)
-    if finding.name == KEY_METRIC and finding.cause == LASTING_GAP and _were_keys_checked_since(finding, situation):
-        return _MissingKeyAdvice(finding, situation).steps()
+    if finding.kind is EvidenceKind.COUNT and (count_steps := _count_steps(finding, situation)):
+        return count_steps
     if finding.troubles == (UserDefect.LOCKED,) and any(step.command for step in finding_steps):
         finding_steps = (
             *(step for step in finding_steps if step.title != _KEEP_LOCKED_TITLE),
@@ -164,7 +196,62 @@ def _steps_for_finding(finding: SyncFinding, situation: Situation) -> Steps:
     if not finding_steps and finding.repair:
         fix = Fix.from_hint(finding.repair)
         finding_steps = (NextStep(StepAction.REPAIR, "", fix.says, fix.command),)
-    return _mark_due(*finding_steps or (_check_later_step(situation.now + SETTLED, situation),))
+    return _mark_due(*finding_steps or (_settling_step(finding.since, situation),))
+
+
+def _count_steps(finding: SyncFinding, situation: Situation) -> Steps:
+    """Return the steps for counts that are missing or stay apart; nothing if another check can explain them."""
+    if finding.severity is SyncSeverity.UNSEEN and not finding.hsms:  # an HSM has no count
+        return uncounted_hsm_steps(situation)
+    if finding.cause != LASTING_GAP:
+        return ()
+    if finding.name == USER_METRIC:
+        return () if situation.has_cli_host else _steps_without_host(finding, situation, _listing_by_hand(USER_METRIC))
+    if situation.has_cli_host and _may_check_explain(finding, situation):
+        return ()
+    return _MissingKeyAdvice(finding, situation).steps()
+
+
+def uncounted_hsm_steps(situation: Situation) -> Steps:
+    """Return the steps for the HSMs whose counts have stopped, if no client host can tell whether they work.
+
+    Missing metrics do not show that an HSM is dead or what it holds, so no step deletes it. An HSM that was never
+    counted may be new, and gets no steps.
+    """
+    if situation.has_cli_host:
+        return ()
+    stopped_at = {hsm_id: situation.leaving(hsm_id).last_counted_at for hsm_id in situation.uncounted_ids}
+    mute_hsms = [hsm for hsm in situation.cluster.hsms if stopped_at.get(hsm.hsm_id, NEVER) != NEVER]
+    if not mute_hsms:
+        return ()
+    if cluster_steps := changing_cluster_steps(situation):
+        return cluster_steps
+    overdue_at = min(stopped_at[hsm.hsm_id] for hsm in mute_hsms) + FIRST_METRICS
+    if situation.now < overdue_at:
+        return _mark_due(_check_later_step(overdue_at, situation, "CloudWatch can be late."))
+    mute_ids = [hsm.hsm_id for hsm in mute_hsms if stopped_at[hsm.hsm_id] + FIRST_METRICS <= situation.now]
+    support = replace(_support_step(situation, "Only AWS can tell whether it has failed."), due=True)
+    as_if_failed = replace(situation, unhealthy={*situation.unhealthy, *mute_ids})
+    faulty_hsms = (FaultyHsm(hsm, as_if_failed) for hsm in mute_hsms if hsm.hsm_id in mute_ids)
+    unreplaced_ids = [faulty.hsm.hsm_id for faulty in faulty_hsms if not (faulty.replacements or faulty.orders)]
+    if not unreplaced_ids:
+        return (support,)
+    caveat = "The others are still counted, so it may have failed. Do not remove it: nobody has listed its keys."
+    return replace(_add_hsm_step(as_if_failed, unreplaced_ids, caveat), due=True), support
+
+
+def _steps_without_host(finding: SyncFinding, situation: Situation, *steps_elsewhere: NextStep) -> Steps:
+    """Return the hold, what somebody with a client host must do, and AWS Support. None of them waits for another."""
+    hold = _set_hold_step(finding, situation)
+    later_steps = (*steps_elsewhere, _support_step(situation))
+    return replace(hold, due=not hold.done), *(replace(step, due=True) for step in later_steps)
+
+
+def _listing_by_hand(metric: str) -> NextStep:
+    """Return the step by which others find the key or user behind a count that differs."""
+    title, command, noun = _LISTINGS_BY_HAND[metric]
+    says = f"On a client host, `cloudhsm-cli {command}` shows the {noun} with the cluster-coverage inconsistent."
+    return NextStep(StepAction.CHECK, title, says)
 
 
 def _steps_for_loss(finding: SyncFinding, situation: Situation) -> Steps:
@@ -195,15 +282,15 @@ def _mark_due(*steps: NextStep) -> Steps:
     )
 
 
-def _were_keys_checked_since(gap: SyncFinding, situation: Situation) -> bool:
-    """Return whether a check has looked at the keys since a gap in the counts began.
+def _may_check_explain(gap: SyncFinding, situation: Situation) -> bool:
+    """Return whether a sync check can show more than those that have run since a gap in the key counts began.
 
-    If so, the listing has not explained the gap, and it is treated as a missing key of an unlisted user.
+    If not, the gap is treated as a missing key of an unlisted user.
     """
-    return any(
-        observation.has_checked_keys and observation.at >= (gap.since or situation.now)
-        for observation in situation.observations
-    )
+    later = [observation for observation in situation.observations if observation.at >= (gap.since or situation.now)]
+    if any(observation.has_checked_keys for observation in later):
+        return False
+    return situation.can_list_keys or not any(observation.verdict for observation in later)
 
 
 def _differing_key_steps(finding: SyncFinding, situation: Situation) -> Steps:
@@ -225,8 +312,7 @@ class _MissingKeyAdvice:
     """Derives the steps for a key that an HSM lacks.
 
     The finding is of one of two kinds. Either a listing has shown the key, or an HSM's key count stays below the others
-    (a *gap*). A missing key of a user whose password hsmctl lacks shows only as a gap, and only counts can then verify
-    the new HSM.
+    (a *gap*). A missing key of a user whose password hsmctl lacks shows only as a gap, which the repair cannot verify.
     """
 
     def __init__(self, finding: SyncFinding, situation: Situation) -> None:
@@ -243,7 +329,8 @@ class _MissingKeyAdvice:
         self._situation = situation
         self._is_listed = finding.kind is EvidenceKind.KEY
         self._since = finding.since or situation.now
-        self._faulty_ids = finding.hsms
+        present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
+        self._faulty_ids = tuple(hsm_id for hsm_id in finding.hsms if hsm_id in present_ids)
         self._remaining_hsms = situation.remaining_hsms(self._faulty_ids)
         self._key_problems = [
             problem
@@ -252,161 +339,176 @@ class _MissingKeyAdvice:
         ]
         self._added_ids = situation.added_for_repair(self._faulty_ids)
         self._purchases = list(filter(self._was_bought_for_problem, situation.purchases))
-        present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
         first_ids = {*situation.with_successors(finding.first_hsms)}
         self._original_ids = first_ids or present_ids - {purchase.hsm_id for purchase in self._purchases}
         self._original_ids -= self._added_ids
         self._joined_ids = present_ids - self._original_ids
         self._removal = situation.removal_of(self._faulty_ids)
         self._counted_hsms = self._removal.hsms if situation.unlisted_owners else []
-        self._relies_on_counts = situation.lists_all_but_kms and not _doubt_of_counts(self._counted_hsms)
-        self._needs_listing = bool(situation.unlisted_owners) and not self._relies_on_counts
 
     def steps(self) -> Steps:
-        """Return the steps for the stage that the repair has reached. Every list begins with the hold."""
+        """Return the steps. Every list begins with the hold, which scripts look up by its action."""
         situation = self._situation
         hold = _set_hold_step(self._finding, situation)
-        wait = self._wait_step()
         if cluster_steps := changing_cluster_steps(situation):
-            leaving_ids = {hsm.hsm_id for hsm in situation.cluster.hsms if hsm.state is HsmState.DELETE_IN_PROGRESS}
-            is_too_late = bool(leaving_ids.intersection(self._faulty_ids))
-            return _mark_due(replace(hold, done=hold.done or is_too_late), *cluster_steps)
-        verify = _read_each_hsm_step(situation, "Check that the new HSM has the key")
-        if not self._is_listed:
-            verify = _check_step(situation, "After 15 minutes, check that the new HSM is not behind")
-        is_new_hsm_faulty = self._joined_ids.intersection(self._faulty_ids)
-        if is_new_hsm_faulty:
-            if self._is_listed and not self._why_reading_is_useless():
-                return _mark_due(hold, wait, verify)
-            why = "The new HSM lacks the key too, and is billed until you remove it."
-            return _mark_due(hold, wait, _support_step(situation, why))
+            return hold, *cluster_steps
+        if not situation.has_cli_host:
+            return _steps_without_host(self._finding, situation, self._step_elsewhere(), *self._second_copy())
+        if any(hsm.extra_keys for hsm in self._counted_hsms) or not situation.can_list_keys:
+            return hold, *self._listing_steps()
+        return hold, *(self._steps_for_key() if self._is_listed else self._steps_for_gap())
+
+    def _steps_for_key(self) -> Steps:
+        """Return the repair of an HSM that lacks a listed key, or else the step against what is known to stop it."""
+        situation = self._situation
+        obstacle = self._why_reading_is_useless()
+        if self._joined_ids.intersection(self._faulty_ids):
+            if obstacle:
+                return self._support_steps("The new HSM lacks the key too, and is billed until you remove it.")
+            return self._at_once(_read_each_hsm_step(situation, "Check that the new HSM has the key"))
         if not self._faulty_ids:
-            if self._finding.named_before and self._joined_ids and not self._why_reading_is_useless():
-                return _mark_due(hold, wait, verify)
-            return self._locating_steps(hold, wait)
-        if any(hsm.extra_keys for hsm in self._counted_hsms):
-            return _mark_due(hold, wait, _listing_step(situation, self._faulty_ids))
-        if faulty := self._repairable_hsm():
-            repair, *later_steps = _repair_steps(faulty, _OUR_ADVICE)
-            return hold, wait, replace(repair, due=True), _optional_support_step(situation), *later_steps
-        add = _add_hsm_step(situation, self._ids_to_replace(), _OUR_ADVICE)
-        removal = self._removal_steps()
+            return self._locating_steps()
+        faulty = self._next_faulty_hsm()
+        if not faulty.replacements and (faulty.was_bought_in_vain or self._has_bought_enough()):
+            return self._support_steps(_REPLACEMENT_DID_NOT_HELP)
+        if situation.lists_all_but_kms and situation.reading_failure:
+            return self._locating_steps()
+        if obstacle and self._removal.unshown:
+            return (
+                self._listing_steps() if situation.reading_failure and self._listable_owners else self._locating_steps()
+            )
+        if obstacle and situation.lists_all_but_kms and not self._do_counts_agree():
+            return self._steps_beside_key_store()
+        if self._was_listing_refused() and not faulty.replacements:
+            add = _add_hsm_step(
+                situation, (faulty.hsm.hsm_id,), "Keys cannot be listed until this key has more copies."
+            )
+            return self._after_wait(add, _support_step(situation))
+        return self._repair_steps(faulty)
+
+    def _repair_steps(self, faulty: FaultyHsm) -> Steps:
+        """Return the repair. A hold that was set for something else must be released first."""
+        situation = self._situation
+        repair, release, check = _repair_steps(faulty, _OUR_ADVICE)
+        support = _optional_support_step(situation)
+        if situation.hold and not situation.is_held_for_open_keys:
+            return *self._after_wait(release, *self._second_copy()), repair, support, check
+        if not self._listable_owners:
+            return *self._at_once(repair), support, release, check
+        repair = replace(repair, says=f"{repair.says} It must list the keys of {owner_names(self._listable_owners)}.")
+        return *self._at_once(repair, *self._second_copy()), support, release, check
+
+    def _steps_for_gap(self) -> Steps:
+        """Return the listing that would name the key; if there is none, the replacement with its overrides."""
+        if self._joined_ids.intersection(self._faulty_ids):
+            return self._support_steps("The new HSM lacks a key too, and is billed until you remove it.")
+        if not self._faulty_ids:  # it was removed after the counts were read
+            return _mark_due(_check_step(self._situation, "Check again"))
+        if self._listable_owners:
+            return self._listing_steps()
+        return self._steps_with_overrides()
+
+    def _steps_beside_key_store(self) -> Steps:
+        """Return the steps while the counts do not rule out that the HSM has the last copy of a key of KMS."""
+        if not _doubt_of_counts(self._counted_hsms):  # it lacks keys of KMS too
+            return self._steps_with_overrides()
+        if self._purchases and self._situation.now < self._counted_at():
+            return _mark_due(
+                _check_later_step(self._counted_at(), self._situation, "The keys of KMS can then be counted.")
+            )
+        return self._listing_steps()
+
+    def _steps_with_overrides(self) -> Steps:
+        """Return AWS Support, or else to replace the HSM although its keys cannot be compared with the others'."""
+        situation = self._situation
+        verb = "hsm replace"
         if self._has_replacement():
-            joined_zones = [hsm.zone for hsm in situation.cluster.hsms if hsm.hsm_id in self._joined_ids]
-            done_addition = replace(add, title=addition_title(joined_zones), done=True)
-            if done_addition.title != add.title:  # the HSM was added by another command than the advised one
-                done_addition = replace(done_addition, command="")
-            return self._steps_after_purchase(hold, (wait, done_addition), verify, removal)
-        if self._has_bought_enough():
-            return _mark_due(hold, wait, _support_step(situation, _REPLACEMENT_DID_NOT_HELP))
-        if self._removal.unshown:
-            return self._locating_steps(hold, wait)
-        if self._needs_listing:
-            return self._steps_with_unlisted_owners(hold, wait, add)
-        return _with_choice(
-            hold, wait, _support_step(situation), add, verify, *(replace(step, done=False) for step in removal)
-        )
+            verb = "hsm remove"
+            if situation.now < self._counted_at():
+                says = "The counts can then show whether the new HSM has the key."
+                return _mark_due(_check_later_step(self._counted_at(), situation, says))
+            if not all(situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining_hsms):
+                return self._support_steps("CloudWatch does not count the keys of every HSM.")
+        elif self._has_bought_enough():
+            return self._support_steps(_REPLACEMENT_DID_NOT_HELP)
+        hsm_id = self._next_faulty_hsm().hsm.hsm_id
+        removal = _overriding_step(situation, verb, hsm_id)
+        if situation.hold is None:
+            return self._after_wait(_support_step(situation), removal)
+        release = _release_step(situation, f"{hsm_id} is replaced")
+        release = replace(release, title=f"Release the hold, to {removal.title[0].lower()}{removal.title[1:]}")
+        return *self._after_wait(_support_step(situation), release), removal
+
+    def _locating_steps(self) -> Steps:
+        """Return the steps while it is not known which HSM can safely be replaced: read each HSM, or ask AWS."""
+        situation = self._situation
+        obstacle = self._why_reading_is_useless()
+        read = _read_each_hsm_step(situation, "Read each HSM")
+        read = replace(read, says="The one that lacks the key can then be replaced.")
+        if not obstacle:
+            return *self._at_once(read), _optional_support_step(situation)
+        if situation.lists_all_but_kms and situation.reading_failure:  # counts can never stand in for the reading
+            return self._after_wait(_support_step(situation, obstacle), read, *self._second_copy())
+        return self._support_steps(obstacle)
+
+    def _listing_steps(self) -> Steps:
+        step = _listing_step(self._situation, self._faulty_ids)
+        if step.action is StepAction.EVIDENCE:
+            return self._after_wait(step, *self._second_copy())
+        return self._at_once(step, *self._second_copy())
+
+    def _support_steps(self, why: str) -> Steps:
+        return self._after_wait(_support_step(self._situation, why), *self._second_copy())
+
+    def _step_elsewhere(self) -> NextStep:
+        """Return what somebody with a client host must do."""
+        if not self._is_listed:
+            return _listing_by_hand(KEY_METRIC)
+        return NextStep(StepAction.CHECK, "Repair it from a machine that has a client host", "This context has none.")
+
+    def _second_copy(self) -> Steps:
+        """Return the addition of an HSM if only one has the key, because clients refuse such a key by default."""
+        if len(self._remaining_hsms) != 1 or not self._faulty_ids or self._joined_ids or self._purchases:
+            return ()
+        add = _add_hsm_step(self._situation, self._faulty_ids[:1], "")
+        cost = _cost_sentence(self._situation, 1)
+        return (replace(add, says=f"Only one HSM has the key, and clients need two by default. {cost}"),)
+
+    def _at_once(self, *choices: NextStep) -> Steps:
+        """Return the wait for AWS's copy, and the choices, which are due without it."""
+        return self._wait_step(), *(replace(step, due=True) for step in choices)
+
+    def _after_wait(self, *choices: NextStep) -> Steps:
+        """Return the wait for AWS's copy, and the choices, which are due once that is over."""
+        wait = self._wait_step()
+        return replace(wait, due=not wait.done), *(replace(step, due=wait.done) for step in choices)
+
+    @property
+    def _listable_owners(self) -> list[str]:
+        """The unlisted owners as whom a person can log in."""
+        return [owner for owner in self._situation.unlisted_owners if owner != KMS_USER]
+
+    def _next_faulty_hsm(self) -> FaultyHsm:
+        """Return the HSM to replace next, by preference one whose replacement has joined."""
+        situation = self._situation
+        candidates = (FaultyHsm(hsm, situation) for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids)
+        return max(candidates, key=lambda faulty: len(faulty.replacements))
+
+    def _was_listing_refused(self) -> bool:
+        """Return whether a client has refused to list a user's keys, as it can if one of them has too few copies."""
+        problems = self._situation.key_problems
+        return any(problem.finding.subject not in problem.found_in.scope.subjects for problem in problems)
+
+    def _do_counts_agree(self) -> bool:
+        return all(hsm.is_counted and hsm.unlisted.agree for hsm in self._counted_hsms)
 
     def _has_bought_enough(self) -> bool:
         """Return whether an HSM was ordered for each original one that is faulty, failed or gone."""
         return len(self._purchases) >= max(1, len(self._original_ids - {hsm.hsm_id for hsm in self._remaining_hsms}))
 
-    def _may_repair(self) -> bool:
-        """Return whether a repair could see enough to delete any HSM of this cluster."""
-        situation = self._situation
-        was_listed = all(
-            problem.finding.subject in problem.found_in.scope.subjects for problem in situation.key_problems
-        )
-        can_list = self._is_listed and was_listed and situation.has_client_hosts and situation.has_stored_password
-        can_count_rest = situation.lists_all_but_kms and not situation.reading_failure
-        return can_list and (can_count_rest or not situation.unlisted_owners) and not _has_other_hold(situation)
-
-    def _repairable_hsm(self) -> FaultyHsm | None:
-        """Return the HSM to repair next; None if what is known forbids it. The repair itself reads each HSM."""
-        situation = self._situation
-        if not self._may_repair():
-            return None
-        counts_agree = all(hsm.is_counted and hsm.unlisted.agree for hsm in self._counted_hsms)
-        if self._why_reading_is_useless() and (self._removal.unshown or not counts_agree):
-            return None
-        candidates = [hsm for hsm in situation.cluster.hsms if hsm.hsm_id in self._faulty_ids]
-        faulty = max(
-            (FaultyHsm(hsm, situation) for hsm in candidates), key=lambda hsm: len(hsm.replacements), default=None
-        )
-        if faulty is None or faulty.replacements:
-            return faulty
-        if faulty.was_bought_in_vain or self._has_bought_enough() or self._has_replacement():
-            return None
-        return faulty
-
-    def _ids_to_replace(self) -> Sequence[str]:
-        """Return the faulty HSMs; if only some of them have a replacement, the others."""
-        if not self._joined_ids or self._has_replacement():
-            return self._faulty_ids
-        hsms = self._situation.cluster.hsms
-        joined_zones = {hsm.zone for hsm in hsms if hsm.hsm_id in self._joined_ids}
-        served_ids = {hsm.hsm_id for hsm in hsms if hsm.zone in joined_zones}
-        shortfall = len(self._original_ids) - len(self._remaining_hsms)
-        return sorted(self._faulty_ids, key=lambda hsm_id: hsm_id in served_ids)[:shortfall]
-
-    def _removal_steps(self) -> Steps:
-        release, remove, check = _removal_steps(self._situation, self._faulty_ids)
-        if self._relies_on_counts:
-            remove = _with_key_store_override(remove, self._counted_hsms)
-        return release, remove, check
-
-    def _steps_with_unlisted_owners(self, hold: NextStep, wait: NextStep, add: NextStep) -> Steps:
-        """Return the steps while the keys of some crypto users are unknown.
-
-        The faulty HSM may have the only copy of such a key, so its removal would be refused. Listing those keys is
-        therefore offered first, and adding an HSM only with a warning.
-        """
-        situation = self._situation
-        first_choice = _listing_step(situation, self._faulty_ids)
-        cost = _cost_sentence(situation, len(self._ids_to_replace()))
-        says = f"Then only {LAST_COPY_WAIVER} removes {some_hsms(self._faulty_ids)}. {cost}"
-        return _with_choice(hold, wait, first_choice, replace(add, says=says))
-
-    def _locating_steps(self, hold: NextStep, wait: NextStep) -> Steps:
-        """Return the steps while it is not known which HSM can safely be replaced: ask AWS, or read each HSM.
-
-        They buy no HSM, since the removal would be refused.
-        """
-        situation = self._situation
-        obstacle = self._why_reading_is_useless()
-        if obstacle and not self._may_read_again():
-            return _mark_due(hold, wait, _support_step(situation, obstacle))
-        read = _read_each_hsm_step(situation, "Read each HSM")
-        read = replace(read, says="The one that lacks the key can then be replaced.")
-        if self._may_repair():  # the repair sets the hold, and waits
-            return hold, wait, replace(read, due=True), _optional_support_step(situation)
-        return _with_choice(hold, wait, _support_step(situation, obstacle), read)
-
-    def _steps_after_purchase(self, hold: NextStep, earlier_steps: Steps, verify: NextStep, removal: Steps) -> Steps:
-        """Return the steps once a replacement has joined: verify it, and then remove the faulty HSM.
-
-        Args:
-            earlier_steps: The steps between the hold and the verification.
-        """
-        situation = self._situation
-        counts_settled_at = max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
-        if self._is_on_remaining_hsms(counts_settled_at) and not self._removal.unshown:
-            if self._needs_listing:
-                step = _listing_step(situation, self._faulty_ids)
-                if situation.lists_all_but_kms and situation.now < counts_settled_at:
-                    step = _check_later_step(counts_settled_at, situation, "The keys of KMS can then be counted.")
-                return _mark_due(hold, *earlier_steps, replace(verify, done=True), step)
-            return _mark_due(replace(hold, done=True), *earlier_steps, replace(verify, done=True), *removal)
-        obstacle = self._why_reading_is_useless()
-        if self._may_read_again():
-            return *_mark_due(hold, *earlier_steps, _support_step(situation, obstacle)), replace(verify, due=hold.done)
-        if (situation.reading_failure or not self._is_listed) and self._last_checked_at() < counts_settled_at:
-            verify = _check_later_step(
-                counts_settled_at, situation, "The counts can then show whether the new HSM has the key."
-            )
-        elif obstacle or not self._is_listed:
-            return _mark_due(hold, *earlier_steps, _support_step(situation, obstacle or _REPLACEMENT_DID_NOT_HELP))
-        return _mark_due(hold, *earlier_steps, verify, *(replace(step, done=False) for step in removal))
+    def _counted_at(self) -> datetime:
+        """Return from when the counts can show that a new HSM stays behind."""
+        return max((purchase.ended for purchase in self._purchases), default=self._since) + SETTLED
 
     def _wait_step(self) -> NextStep:
         """Return the step that gives AWS 15 minutes to copy the key.
@@ -422,7 +524,7 @@ class _MissingKeyAdvice:
     def _last_checked_at(self) -> datetime:
         """Return when a check last looked for the key."""
         if not self._is_listed:
-            return max(observation.at for observation in self._situation.observations if observation.has_checked_keys)
+            return max((check.at for check in self._situation.observations if check.has_checked_keys), default=NEVER)
         return max((problem.found_in.at for problem in self._key_problems), default=self._situation.now)
 
     def _was_bought_for_problem(self, purchase: Purchase) -> bool:
@@ -453,27 +555,6 @@ class _MissingKeyAdvice:
         has_old_size = len(self._remaining_hsms) >= len(self._original_ids)
         return bool(self._joined_ids) and (has_old_size or self._situation.has_spare(self._faulty_ids))
 
-    def _is_on_remaining_hsms(self, counted_at: datetime) -> bool:
-        """Return whether every HSM that would remain is shown to have the key.
-
-        For a key that is not listed, it is enough that `counted_at` has passed and each of them has key counts. A new
-        HSM that is behind is handled before this, as faulty.
-        """
-        situation = self._situation
-        if not self._is_listed:
-            return situation.now >= counted_at and all(
-                situation.key_counts.get(hsm.hsm_id) for hsm in self._remaining_hsms
-            )
-        return bool(self._key_problems) and all(
-            situation.is_shown_on(problem, [hsm], self._faulty_ids)
-            for problem in self._key_problems
-            for hsm in self._remaining_hsms
-        )
-
-    def _may_read_again(self) -> bool:
-        """Return whether a failed reading is offered again: beside a key store, counts can never replace it."""
-        return self._is_listed and self._situation.lists_all_but_kms and bool(self._situation.reading_failure)
-
     def _why_reading_is_useless(self) -> str:
         """Return why reading each HSM again would not help; empty if it may.
 
@@ -486,14 +567,6 @@ class _MissingKeyAdvice:
         if situation.was_read_since(self._since, self._key_problems):
             return f"The HSM that lacks the key may hold the last copy of another key or user. {_AWS_IGNORES_HOLDS}"
         return ""
-
-
-def _with_choice(
-    hold: NextStep, wait: NextStep, first_choice: NextStep, second_choice: NextStep, *later_steps: NextStep
-) -> Steps:
-    """Return a hold, a wait, two alternatives that are both due once those are done, and the later steps."""
-    is_due = hold.done and wait.done
-    return *_mark_due(hold, wait, first_choice), replace(second_choice, due=is_due), *later_steps
 
 
 def changing_cluster_steps(situation: Situation) -> Steps:
@@ -568,7 +641,7 @@ def growth_step(situation: Situation, size: IntendedSize) -> NextStep:
         says = f"{refusals[empty_zones[0]]}. Add one when that AZ is back; if that takes long, ask AWS Support."
         return NextStep(StepAction.WAIT, f"Wait for {empty_zones[0]}", says, due=True)
     command = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": new_zones, **options})
-    return NextStep(StepAction.REPAIR, addition_title(new_zones), "HSMs are billed by the hour.", command, due=True)
+    return NextStep(StepAction.REPAIR, _addition_title(new_zones), "HSMs are billed by the hour.", command, due=True)
 
 
 def moving_hsm_step(hsm: Hsm, situation: Situation) -> NextStep:
@@ -644,19 +717,17 @@ def failed_hsm_steps(hsm: Hsm, situation: Situation) -> Steps:
         status = Command("status", cluster=situation.cluster.cluster_id)
         title = f"Wait until AWS has replaced {hsm.hsm_id}"
         return _mark_due(NextStep(StepAction.WAIT, title, "It has just refused a repair.", status), repair, last_check)
-    if not faulty.replacements:
-        return _mark_due(repair, *([release] if situation.hold else []), last_check)
-    first_steps = [] if situation.has_client_hosts and situation.has_stored_password else [check]
-    if situation.hold and not faulty.may_pass_hold:
-        first_steps.append(release)
-    return _mark_due(*first_steps, repair, *([release] if faulty.may_pass_hold else []), last_check)
+    if faulty.replacements and situation.hold and not faulty.may_pass_hold:
+        return _mark_due(release, repair, last_check)
+    return _mark_due(repair, *([release] if situation.hold else []), last_check)
 
 
 def waiting_advice(failed: Hsm, situation: Situation) -> str:
     """Say whether it is enough to wait until AWS has replaced a failed HSM. By default, clients need two HSMs."""
     working_count = len(situation.remaining_hsms((failed.hsm_id,)))
-    if working_count >= REDUNDANT_MINIMUM and situation.leaving(failed.hsm_id).doubt:
-        return "AWS's replacement keeps the address, but the counts do not show whether a key would be lost with it."
+    leaving = situation.leaving(failed.hsm_id)
+    if working_count >= REDUNDANT_MINIMUM and (leaving.doubt or not leaving.has_equal_counts):
+        return "AWS's replacement keeps the address, but the counts do not show whether a key or user would be lost."
     if working_count >= REDUNDANT_MINIMUM:
         return f"You can also wait for AWS's replacement, which keeps the address: {working_count} HSMs still work."
     how_many = "only 1 HSM still works" if working_count else "no HSM works"
@@ -680,10 +751,6 @@ def left_over_step(left_over: LeftOver, situation: Situation) -> NextStep:
     return NextStep(StepAction.REPLACE, "Finish the repair", says, command, due=True)
 
 
-def _has_other_hold(situation: Situation) -> bool:
-    return situation.hold is not None and not situation.is_held_for_open_keys
-
-
 def _repair_steps(faulty: FaultyHsm, caveat: str) -> Steps:
     """Return the repair, and the release and the check that it includes, which scripts look up by their actions."""
     situation = faulty.situation
@@ -700,18 +767,16 @@ def _repair_steps(faulty: FaultyHsm, caveat: str) -> Steps:
     )
 
 
-def _with_key_store_override(remove: NextStep, hsms: Sequence[LeavingHsm]) -> NextStep:
-    """Return the removal with the override that it needs beside a key store; the operator must give the reason."""
-    says = f"The keys of {KMS_USER} can only be counted. It has no more of them than the other HSMs."
-    smallest = max((hsm.unlisted.smallest for hsm in hsms), default=1)
-    if any(hsm.unlisted.is_behind for hsm in hsms):
-        says = f"The keys of {KMS_USER} can only be counted. Those that it lacks can hide one that only it has."
-    elif smallest > 1:
-        hidden_keys = pluralize(smallest - 1, "key")
-        says = f"The changing counts can hide {hidden_keys} of {KMS_USER} that would be lost with it."
-    override = {LAST_COPY_WAIVER: Blank("REASON")}
-    command = change_commands(remove.command, lambda old: old.with_changes(options=override))
-    return replace(remove, says=says, command=command)
+def _overriding_step(situation: Situation, verb: str, hsm_id: str) -> NextStep:
+    """Return `hsm replace` or `hsm remove` with the overrides that it needs. The operator must give the reasons."""
+    options: dict[str, OptionValue] = {UNCHECKED_WAIVER: Blank("REASON")}
+    says = "Keys that only it has, and that no check could list, are lost with it."
+    if situation.unlisted_owners:
+        options[LAST_COPY_WAIVER] = Blank("REASON")
+        says = f"A key of {owner_names(situation.unlisted_owners)} that only it has is lost with it."
+    options["--update-clients"] = situation.has_client_hosts
+    command = Command(verb, hsm_id, cluster=situation.cluster.cluster_id, options=options)
+    return NextStep(StepAction.REPLACE, f"{verb.removeprefix('hsm ').capitalize()} {hsm_id}", says, command)
 
 
 def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
@@ -728,16 +793,17 @@ def hold_step(situation: Situation, key_steps: Sequence[Steps]) -> NextStep:
     if key_steps:
         return NextStep(StepAction.WAIT, "", "Keep the hold until the keys are known to be in order.", due=True)
     check = situation.last_check
-    has_passed = (
-        check and situation.hold and check.passed and check.has_checked_keys and check.at >= situation.hold.set_at
-    )
-    if situation.actions.is_hold_for_keys and not has_passed:
-        return replace(_check_step(situation, "Check the keys before you release the hold"), due=True)
+    has_passed = check and situation.hold and check.passed and check.at >= situation.hold.set_at
+    saw_enough = check and (check.has_checked_keys or not situation.can_list_keys)
+    if situation.actions.is_hold_for_keys and not (has_passed and saw_enough):
+        return NextStep(
+            StepAction.CHECK, "Check the keys before you release the hold", "", situation.key_check, due=True
+        )
     return replace(_release_step(situation, "a check has passed"), due=True)
 
 
 def _set_hold_step(finding: SyncFinding, situation: Situation) -> NextStep:
-    reason = "an HSM has fewer keys"
+    reason = "the HSMs have different users" if finding.name == USER_METRIC else "an HSM has fewer keys"
     if finding.kind is EvidenceKind.KEY:
         reason = f"key {printable(short_label(finding.name))} differs between HSMs"
     command = Command("sync hold set", cluster=situation.cluster.cluster_id, options={"--reason": reason})
@@ -746,10 +812,11 @@ def _set_hold_step(finding: SyncFinding, situation: Situation) -> NextStep:
 
 
 def _release_step(situation: Situation, reason: str) -> NextStep:
-    """Return the step that releases the hold. If it was not set for keys, the operator must supply the reason."""
+    """Return the step that releases the hold. If it was set for something else, the operator must supply the reason."""
     hold = situation.hold
     says = ""
-    if hold and not situation.actions.is_hold_for_keys:
+    is_of_earlier_keys = situation.keys_differ_since is not None and not situation.is_held_for_open_keys
+    if hold and (is_of_earlier_keys or not situation.actions.is_hold_for_keys):
         says = f"Only if {hold.set_by}, who set it, no longer needs it."
         reason = Blank("REASON")
     command = Command("sync hold release", cluster=situation.cluster.cluster_id, options={"--reason": reason})
@@ -767,6 +834,13 @@ def _check_later_step(moment: datetime, situation: Situation, says: str = "") ->
     if moment <= situation.now:
         return step
     return replace(step, action=StepAction.WAIT, title=f"Check again at {format_deadline(moment)}")
+
+
+def _settling_step(since: datetime | None, situation: Situation, says: str = "") -> NextStep:
+    """Return the step to check again 15 minutes after a difference began. Without that time, it names none."""
+    if since:
+        return _check_later_step(since + SETTLED, situation, says)
+    return replace(_check_step(situation, "Check again in 15 minutes"), action=StepAction.WAIT, says=says)
 
 
 def _read_each_hsm_step(situation: Situation, title: str) -> NextStep:
@@ -790,7 +864,7 @@ def _optional_support_step(situation: Situation) -> NextStep:
 def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     """Return the step that gets the unlisted users' keys listed, before HSMs that missed a key are removed.
 
-    If no stored password could help, the step is AWS Support.
+    If no password could help, the step is AWS Support.
     """
     owners = owner_names(situation.unlisted_owners)
     risk = f"{some_hsms(faulty)} may hold the last copy of a key of {owners}"
@@ -800,11 +874,13 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
         risk = f"Do not remove {some_hsms(tuple(surplus))}: it counts {extra_keys} of {owners} than the others"
     elif situation.lists_all_but_kms and (doubt := _doubt_of_counts(hsms)):
         risk += f": {doubt}"
+    if situation.has_cli_host and not situation.can_list_keys and situation.section:
+        command = situation.section.command({"user": Blank("NAME")})
+        return NextStep(StepAction.REPLACE, "Name a crypto user, and check again", f"{risk}.", command)
     if not situation.password_command:
         return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
-    return NextStep(
-        StepAction.REPLACE, "Store the missing password, and check again", f"{risk}.", situation.password_command
-    )
+    title = "Give the missing password, and check again"
+    return NextStep(StepAction.REPLACE, title, f"{risk}.", situation.password_command)
 
 
 def _doubt_of_counts(hsms: Sequence[LeavingHsm]) -> str:
@@ -829,28 +905,13 @@ def _add_hsm_step(situation: Situation, faulty: Collection[str], caveat: str) ->
     }
     cost = _cost_sentence(situation, len(zones))
     command = Command("hsm add", cluster=situation.cluster.cluster_id, options=options)
-    return NextStep(StepAction.REPLACE, addition_title(zones), f"It replaces {names}. {caveat} {cost}", command)
+    return NextStep(StepAction.REPLACE, _addition_title(zones), f"It replaces {names}. {caveat} {cost}", command)
 
 
-def addition_title(zones: Sequence[str]) -> str:
+def _addition_title(zones: Sequence[str]) -> str:
     """Return the title of the step that adds an HSM in each of these AZs."""
     if len(zones) > 1:
         return f"Add {pluralize(len(zones), 'HSM')}"
     if zones:
         return f"Add an HSM in {zones[0]}"
     return "Add an HSM"
-
-
-def _removal_steps(situation: Situation, faulty: Sequence[str]) -> Steps:
-    """Return the single steps of a removal. Its override also passes a failed listing, so it gets no ready reason."""
-    options: dict[str, OptionValue] = {
-        UNCHECKED_WAIVER: Blank("REASON"),
-        "--update-clients": situation.has_client_hosts,
-    }
-    remove = Command("hsm remove", *faulty, cluster=situation.cluster.cluster_id, options=options)
-    says = "Keys that only it has, and that no check could list, are lost with it."
-    return (
-        _release_step(situation, f"{some_hsms(faulty)} is replaced"),
-        NextStep(StepAction.REPLACE, f"Remove {some_hsms(faulty)}", says, remove),
-        _check_step(situation, "Check the repaired cluster"),
-    )

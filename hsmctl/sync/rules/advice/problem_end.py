@@ -62,6 +62,8 @@ class ProblemEnd:
         cluster_id = self.situation.cluster.cluster_id
         title = "Check again"
         command = Command("sync check", cluster=cluster_id)
+        if finding.subject.topic is Topic.KEYS:
+            command = self.situation.key_check
         if finding.subject.topic is Topic.PROBE:
             origin: dict[str, OptionValue] = {"--local": True} if finding.name == LOCAL else {"--client": finding.name}
             command = Command("net probe", cluster=cluster_id, options=origin)

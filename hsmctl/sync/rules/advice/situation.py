@@ -78,7 +78,7 @@ class Purchase:
     added_for: str = ""
     """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` a neighbor."""
     is_for_keys: bool = False
-    """Whether it was added during a hold for differing keys, as the single steps of a repair advise."""
+    """Whether it was added during a hold for differing keys."""
     zone: str = ""
     enlarges: bool = False
     """Whether its operation deletes no HSM."""
@@ -200,10 +200,10 @@ class Situation:
     user_counts: Samples = field(default_factory=dict)
     """The same for the free places for users."""
     failed_counts: Mapping[str, RemovalCounts] = field(default_factory=dict)
-    """For each failed HSM, the counts that the plan of its repair would read."""
+    """For each failed HSM and each whose counts have stopped, the counts that the plan of its repair would read."""
     has_client_hosts: bool = False
-    has_stored_password: bool = True
-    """Whether keys can be listed without a prompt, as a repair must."""
+    has_cli_host: bool = True
+    """Whether a client host can run cloudhsm-cli for this cluster, without which nothing is listed."""
     price_per_hour: Decimal | None = None
     """The price of one HSM in USD, if the settings give it."""
     interrupted: Sequence[str] = ()
@@ -305,13 +305,26 @@ class Situation:
         return Command("hsm replace", hsm_id, cluster=self.cluster.cluster_id, options=options)
 
     @property
+    def can_list_keys(self) -> bool:
+        """Whether the context has a client host and a crypto user, or checks have done without that user."""
+        return self.has_cli_host and (
+            any(self.checked_users) or bool(self.last_check and self.last_check.has_checked_keys)
+        )
+
+    @property
+    def key_check(self) -> Command:
+        """The sync check that lists keys. If the last one has listed none, it must ask for the login."""
+        needs_login = self.can_list_keys and self.last_check is not None and not self.last_check.has_checked_keys
+        return Command("sync check", cluster=self.cluster.cluster_id, options={"--via": "login" if needs_login else ""})
+
+    @property
     def unlisted_owners(self) -> tuple[str, ...]:
         """Return the crypto users whose keys the last check did not list."""
         return last_unlisted_owners(self.observations, self.now) or ()
 
     @property
     def lists_all_but_kms(self) -> bool:
-        """Whether only the keys of KMS were not listed, which no stored password can change."""
+        """Whether only the keys of KMS were not listed, which no password can change."""
         return self.unlisted_owners == (KMS_USER,)
 
     @cached_property
@@ -363,11 +376,6 @@ class Situation:
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
         return bool(self._checks_of(hsms))
-
-    def were_keys_checked(self, hsms: Sequence[Hsm]) -> bool:
-        """Return whether such a check has also listed keys, if the context can do that at all."""
-        can_list = self.has_client_hosts and any(self.checked_users)
-        return any(check.has_checked_keys or not can_list for check in self._checks_of(hsms))
 
     def in_sync_at(self, *hsm_ids: str) -> datetime:
         """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
