@@ -179,6 +179,7 @@ def test_the_only_admin_is_locked():
 def test_a_password_has_leaked():
     with day_on() as day:
         hsmctl("key generate AES --label records --for data --extractable")
+        hsmctl(f"key set records extractable=false --confirm {day.cluster_id[-6:]}")
         page = day.section("A password has leaked")
         page.replacements["BACKUP"] = day.newest_backup()
         page.follow(until="key list")
