@@ -591,7 +591,7 @@ class ClusterUp(Service):
         if not context.user or context.password is None:
             why = f"context {context.name} has no crypto user with a password"
             fix = self.use(PasswordPlaces).missing_login_hint(cluster.cluster_id or cluster.name)
-            raise UsageError("no crypto user", why, fix)
+            raise UsageError("no crypto user", why, fix + "; to type its password instead, give prompt as the place")
         crypto_user = check_name(context.user)
         second_admin = check_name(request.second_admin)
         planned_user = partial(PlannedUser, host=host, cluster=cluster.cluster_id or request.name)

@@ -29,11 +29,12 @@ from hsmctl.change.rules.operation import Operation
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.io.cluster_ca import CustomerCas
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.retired_clusters import retired_ids
 from hsmctl.connection import Service
 from hsmctl.host.rules.client_check import ClientState
 from hsmctl.host.rules.serving import hsm_addresses
 from hsmctl.initialization.io.activation import CliActivation
-from hsmctl.initialization.rules.deleted_hosts import may_restore, retired_ids
+from hsmctl.initialization.rules.deleted_hosts import may_restore
 from hsmctl.initialization.rules.host_use import (
     OtherUse,
     addresses_must_be_of_cluster,

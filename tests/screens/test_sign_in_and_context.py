@@ -116,6 +116,12 @@ def test_a_wrong_value_saves_nothing(tmp_path, field, value):
     assert path.read_text() == text
 
 
+def test_the_crypto_users_password_can_be_typed(tmp_path):
+    path = saved(tmp_path, "[context.prod]\nread_only = true\n")
+    context = complete_context(read(path)["prod"], {**TYPED, "password": ("prompt",)}, path)
+    assert context.password.kind == "prompt"
+
+
 def test_a_screen_advises_no_option_that_it_lacks():
     assert "in a shell" in error_text(TimedOut("AWS", "timed out", "increase --timeout"))
 

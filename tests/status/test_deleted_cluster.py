@@ -155,6 +155,14 @@ def test_no_second_restore_is_advised(reader, values, is_restored):
     assert ("--from-backup" not in status(reader, CLUSTER)) == is_restored
 
 
+@pytest.mark.parametrize("has_successor", [True, False])
+def test_no_restore_is_advised_for_a_cluster_that_was_retired_beside_its_restored_copy(reader, has_successor):
+    change(reader, OTHER, source_backup_id=OLDER.backup_id if has_successor else None, tags={})
+    reader.world.plane.delete_cluster = lambda _: deleted(reader)
+    reader.type(f"hsmctl cluster delete {CLUSTER} --confirm {CLUSTER[-6:]}")
+    assert ("--from-backup" not in status(reader, CLUSTER)) == has_successor
+
+
 def test_a_cluster_that_lost_all_hsms_gets_two_at_once(reader):
     assert f"cluster scale {CLUSTER} --to 2 --update-clients" in status(reader)
 

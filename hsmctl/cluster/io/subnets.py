@@ -77,10 +77,7 @@ class AwsClusterPlacement(Service):
         return self._quota(_HSM_QUOTA_CODE, "hsms", DOCUMENTED_HSMS, region)
 
     def _quota(self, code: str, name: str, default: int, region: str | None) -> Quota:
-        """Return a quota of the account; the documented default if Service Quotas gives none.
-
-        The service code `cloudhsm` is UNCONFIRMED; if it is wrong, the documented default is used.
-        """
+        """Return a quota of the account; the documented default if Service Quotas gives none."""
         try:
             with aws_errors("servicequotas:ListServiceQuotas"):
                 client = self.aws.client("service-quotas", region)

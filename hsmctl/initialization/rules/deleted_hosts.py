@@ -1,7 +1,7 @@
 """Decides whether the client hosts of a deleted cluster are free for another one.
 
 They wait for the restore. If they were pointed at a cluster without the keys, every check would pass again. So they are
-free only for a restore, or if an operator has retired their cluster with `cluster delete`.
+free only for a restore, or if an operator has retired their cluster with `cluster delete` (`retired_ids`).
 """
 
 from __future__ import annotations
@@ -9,18 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hsmctl.aws.cluster import Cluster, ClusterState
-from hsmctl.change.rules.operation import Operation
-from hsmctl.cluster.rules.actions import ClusterAction
-
-
-def retired_ids(operations: Sequence[Operation]) -> set[str]:
-    """Return the clusters for which `cluster delete` has sent the deletion."""
-    return {
-        operation.target
-        for operation in operations
-        if operation.plan.noun == "cluster"
-        and any(record.changed and record.step.action == ClusterAction.DELETE_CLUSTER for record in operation.steps)
-    }
 
 
 def may_restore(cluster: Cluster, deleted_id: str, clusters: Sequence[Cluster]) -> bool:

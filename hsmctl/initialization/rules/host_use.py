@@ -14,9 +14,10 @@ from hsmctl.aws.cluster import Cluster, ClusterState, existing_clusters
 from hsmctl.change.rules.operation import Operation, OperationState
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
+from hsmctl.cluster.rules.retired_clusters import retired_ids
 from hsmctl.host.rules.client_check import UNCONFIGURED, ClientState, ConfiguredCluster
 from hsmctl.host.rules.serving import hsm_addresses
-from hsmctl.initialization.rules.deleted_hosts import may_restore, retired_ids
+from hsmctl.initialization.rules.deleted_hosts import may_restore
 
 
 @dataclass(frozen=True, slots=True)

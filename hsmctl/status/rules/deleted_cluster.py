@@ -9,6 +9,7 @@ from hsmctl.base.command import Blank, Command, OptionValue
 from hsmctl.base.evidence import Ok, value_or
 from hsmctl.base.settings.hints import SECTION_NAME, ClusterSection
 from hsmctl.cluster.rules.past_drills import without_failed_backups
+from hsmctl.cluster.rules.retired_clusters import retired_ids
 from hsmctl.status.rules.facts import DeletedWatch, Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import AlternativeStep, NextStep, StepAction, format_minute
@@ -27,7 +28,10 @@ def deleted_cluster_problem(facts: Facts, watch: DeletedWatch) -> Problem:
     if restored_ids:
         says = f"the cluster is {brief}, and a backup was restored as {', '.join(restored_ids.values())}"
     if newest is None or newest.backup_id not in restored_ids:
-        steps.insert(0, _step_towards_restore(newest, facts, watch))
+        # The deletion of its HSMs always leaves a newer backup than the one that its successor was restored from.
+        has_successor = restored_ids and facts.cluster.cluster_id in retired_ids(value_or(facts.operations, ()))
+        if not has_successor:
+            steps.insert(0, _step_towards_restore(newest, facts, watch))
     return Problem(
         topic=StatusTopic.STATE,
         severity=StatusSeverity.CRITICAL,

@@ -25,7 +25,7 @@ from hsmctl.host.rules.user import check_name
 from hsmctl.screens.state.settings.typed_settings import LOCAL, client_entry
 
 _SOURCE_KINDS = (SourceKind.SECRETS_MANAGER, SourceKind.PARAMETER, SourceKind.FILE)
-_SOURCE_KINDS_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH"
+_SOURCE_KINDS_TEXT = "secretsmanager:NAME, ssm:NAME or file:PATH; or prompt, to type it and save nothing"
 _SESSION_ONLY = "only until I quit"
 
 
@@ -139,7 +139,7 @@ def _added_settings(typed: dict[str, str]) -> dict[str, Any]:
         added["user"] = check_name(typed["user"])
     if "password" in typed:
         kind, _, place = typed["password"].partition(":")
-        if kind not in _SOURCE_KINDS or not place:
+        if typed["password"] != SourceKind.PROMPT and (kind not in _SOURCE_KINDS or not place):
             raise UsageError("Password in", "it names a place, and is not the password", f"write {_SOURCE_KINDS_TEXT}")
         added["password"] = typed_value(parse_key("password"), typed["password"])
     if "host" in typed:

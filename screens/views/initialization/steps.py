@@ -47,7 +47,7 @@ TEXTS: Mapping[Stage, StepText] = {
     Stage.PREPARE: StepText(
         "network, CA and passwords",
         "One plan leads from nothing to a cluster that applications can use. It checks the subnets, your CA and the "
-        "client host, and saves the new passwords, before anything is billed.",
+        "client host, and saves or asks for the new passwords, before anything is billed.",
     ),
     Stage.CLUSTER: StepText(
         "HSM type and mode", "Create the cluster. Its mode and subnets cannot be changed later.", ("create",)
