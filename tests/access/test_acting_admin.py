@@ -217,6 +217,14 @@ def test_later_tries_do_not_date_an_old_lock(world):
     assert "has no such backup" in world.says("user list")
 
 
+@pytest.mark.parametrize("line", ["user list", "sync check --host"])
+def test_a_user_who_is_locked_on_one_hsm_is_to_be_unlocked(world, line):
+    world.add_admin("alice")
+    world.add_admin("bob")
+    world.lock("bob", hsms=HSMS[:1])
+    assert "hsmctl user unlock bob" in world.says(line)
+
+
 @pytest.mark.parametrize("locked_count", [1, 2])
 def test_a_removal_that_leaves_one_hsm_names_the_outage(world, locked_count):
     world.add_admin("admin")

@@ -107,7 +107,7 @@ def test_a_locked_approver_counts_only_for_the_change_of_another_locked_one():
     check_enough_left([replace(first, locked="true"), locked_second, third], {"user": 2}, first.name)
     with pytest.raises(Conflict) as refusal:
         check_enough_left([first, locked_second, third], {"user": 2}, first.name)
-    assert f"user repair {second.name}" in refusal.value.hint
+    assert f"user unlock {second.name}" in refusal.value.hint
 
 
 @pytest.mark.parametrize(

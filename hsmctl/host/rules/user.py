@@ -113,6 +113,8 @@ class UserDefect(StrEnum):
         """Return the command that repairs this defect for the named user. Approvers must register themselves."""
         if self is UserDefect.QUORUM:
             return Command("quorum register", name, cluster=SAME_CLUSTER, options={"--key": Blank("FILE")})
+        if self in (UserDefect.LOCKED, UserDefect.LOCKED_SOMEWHERE):
+            return Command("user unlock", name, cluster=SAME_CLUSTER)
         if self is UserDefect.UNKNOWN:
             return Command("user list", cluster=SAME_CLUSTER)
         return Command("user repair", name, cluster=SAME_CLUSTER)

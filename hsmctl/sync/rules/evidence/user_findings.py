@@ -255,7 +255,7 @@ def _repair_steps(user: HsmUser, evidence: ClusterEvidence) -> Iterator[NextStep
         ):  # the context's users own keys
             roles.append(Role.ADMIN)
         for role in roles:
-            says = "If that is its intended role; the user with the other role is deleted."
+            says = "Only if that is its intended role. The user with the other role is deleted."
             yield NextStep(
                 StepAction.REPAIR, f"Keep the role {role}", says, repair.with_changes(options={"--role": role})
             )
