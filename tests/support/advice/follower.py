@@ -16,6 +16,8 @@ _COMMAND = re.compile(r"(?:\n|: )((?:hsmctl|aws) [a-z].*)$")
 _WHO = re.compile(r"(?i)\b(ask|contact) (AWS Support|the [\w' ]*(owner|administrator))")
 _LATER = re.compile(r"(?i)\bwait\b|again at |\bin \d+ min")
 _UNFINISHED = re.compile(r"not finished; to continue: .*")
+_OTHER_ZONE = re.compile(r"; or use another AZ: .*")
+"""This operator tries the first AZ again."""
 _CONTROL = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|[^\n]*\r")
 _READS = re.compile(r"hsmctl (status|doctor|timeline|iam policy|net \w+|\w+ (check|list|show|status|evidence))\b")
 _SMALLER_SIZE = re.compile(r"config set \S+\.min_(hsms|azs) ")
@@ -98,7 +100,7 @@ class Follower:
             if "try again" in sides[0] and (unfinished := _UNFINISHED.search(alarm)):
                 sides = [unfinished[0]]
             self.saw_a_choice |= len(sides) > 1
-            alarm = self._take(sides[self.side])
+            alarm = self._take(_OTHER_ZONE.sub("", sides[self.side]))
             if self.handed_on:
                 return
             alarm = alarm or self._first_alarm()

@@ -69,9 +69,8 @@ SCENES = {
     "backup-damaged": _DRILL,
     "backup-key-missing": _DRILL,
     "backup-taken": Scene(check="backup check"),
-    **dict.fromkeys(
-        ("create-failing", "create-rejected", "create-invalid", "create-not-found"), Scene(failed_orders=2)
-    ),
+    **dict.fromkeys(("create-failing", "create-invalid", "create-not-found"), Scene(failed_orders=2)),
+    "create-rejected": Scene(failed_orders=4),
     "csr-swapped": Scene(
         before=(
             "hsmctl cluster create --subnet {subnet} --tag Name=fresh --allow-single-az test",
