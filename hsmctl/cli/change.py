@@ -518,7 +518,7 @@ OPTIONS: Mapping[str, tuple[SafetyCheck, ...]] = {
 }
 """The safety checks that each option overrides; each check has the same option as its `waiver`."""
 OVERRIDES: Mapping[str, str] = {
-    "--allow-outage": "Allow fewer than two HSMs.",
+    "--allow-outage": "Allow fewer than two HSMs, also for one client.",
     "--allow-single-az": "Allow all HSMs in one Availability Zone.",
     "--allow-unequal": "Allow although the HSMs hold different or unknown numbers of keys.",
     "--allow-last-copy": "Allow although a removed HSM may hold the last copy of a key or user.",

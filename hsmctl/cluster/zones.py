@@ -68,6 +68,22 @@ class HsmZones(Service):
             return choice
         return replace(choice, avoided=unreached.union(choice.avoided))
 
+    def choice_to_shrink(self, cluster: Cluster) -> ZoneChoice:
+        """Like `choice`, but a zone also counts as blocked for a host that connects only to the HSMs of others."""
+        from hsmctl.net.client_connections import ClientConnections  # slow to import
+        from hsmctl.net.client_paths import ClientPathReader
+
+        choice = self.choice(cluster)
+        paths = self.use(ClientPathReader).paths_to_all_zones(cluster)
+        hosts = [path.client for path in paths if path.client in self.connection.clients.names()]
+        connections = self.use(ClientConnections).paths(replace(cluster, hsms=cluster.active_hsms), hosts)
+        blocked = Counter(choice.blocked)
+        for path in paths:
+            open_ids = {hsm_id for hsm_id, way in connections.get(path.client, {}).items() if way.is_open}
+            if open_zones := {hsm.zone for hsm in cluster.active_hsms if hsm.hsm_id in open_ids}:
+                blocked.update({*cluster.active_zones} - open_zones - path.blocked_zones.keys())
+        return replace(choice, blocked=blocked)
+
     def check_first_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation) -> None:
         """Advise another try if AWS has failed in a zone that has an HSM, or had one before parking.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from hsmctl.aws.cluster import Cluster
 from hsmctl.base.evidence import Failed, Ok, Outcome
@@ -23,6 +24,10 @@ class ClientConnections(Service):
 
     def paths(self, cluster: Cluster, hosts: Sequence[str]) -> Mapping[str, Mapping[str, PathToHsm]]:
         """Return each host's path to each HSM, by its id. A host whose sshd forwards nothing tests only TCP."""
+        read = partial(self._test, cluster, hosts)
+        return self.account.read_once(("client connections", cluster.hsms, *hosts), read)
+
+    def _test(self, cluster: Cluster, hosts: Sequence[str]) -> Mapping[str, Mapping[str, PathToHsm]]:
         results = self._probe(cluster, hosts, ProbeMethod.CHANNEL)
         unforwarded = {
             pair.client

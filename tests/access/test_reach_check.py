@@ -439,6 +439,40 @@ def test_a_replacement_is_no_hsm_that_a_host_had():
         assert site.on_first("replace").code == ExitCode.OK
 
 
+def test_a_cluster_shrinks_in_a_zone_that_no_host_needs():
+    with site_of(3) as site:
+        site.admit_only(2)
+        assert site.run("cluster scale orders --to 2 --update-clients").code == ExitCode.OK
+        assert site.first_ids[2] in site.cluster.hsms
+
+
+def stop_repair_after_its_purchase(site):
+    """The host reaches only the faulty HSM, and afterwards also every new one."""
+    site.cluster.lose("kek-1", site.first_ids[:1])
+    site.team.cloud.timeline.sleep(HOUR)
+    site.laptop.run("sync check orders")
+    site.admit_only(0)
+    assert "would reach no HSM" in site.on_first("replace", "--repair --wait-for-copy 0s").err
+    site.admits = lambda hsm_id: hsm_id not in site.first_ids[1:]
+
+
+def test_the_replacement_of_an_earlier_repair_is_no_hsm_that_a_host_had():
+    with site_of(3) as site:
+        stop_repair_after_its_purchase(site)
+        repeated = site.on_first("replace", "--repair")
+        assert repeated.code == ExitCode.OK, repeated.err
+
+
+def test_the_successor_that_makes_an_hsm_needless_is_none_that_a_host_had():
+    with site_of(3) as site:
+        stop_repair_after_its_purchase(site)
+        site.team.cloud.begin_replacement(site.cluster.cluster_id, site.first_ids[0])
+        site.team.cloud.timeline.sleep(HOUR)
+        ended = site.on_first("replace", "--repair --cluster orders")
+        assert ended.code == ExitCode.OK, ended.err
+        assert len(site.cluster.hsms) == 3
+
+
 def test_a_host_that_has_lost_another_hsm_since_the_plan_keeps_the_old_one():
     with site_of(2) as site:
         site.after_the_plan(lambda: setattr(site, "admits", lambda hsm_id: hsm_id != site.first_ids[1]))

@@ -507,6 +507,13 @@ def test_balanced_counts_differ_by_at_most_one_and_need_few_changes(total: int) 
     assert not {hsm.zone for hsm in between.remove} & set(between.add)
 
 
+@pytest.mark.parametrize(("is_parked", "kept_zone"), [(True, ZONES[2]), (False, ZONES[1])])
+def test_a_former_zone_ranks_before_an_open_one_only_after_parking(*, is_parked: bool, kept_zone: str) -> None:
+    cluster = replace(world.three_hsms(), hsms=()) if is_parked else world.three_hsms()
+    wanted = balanced_counts(cluster, 1, preferred=ZONES[2:], blocked={ZONES[0]: 1, ZONES[2]: 1})
+    assert wanted[kept_zone] == 1
+
+
 def test_inactive_hsms_are_removed_first_then_those_with_the_fewest_keys() -> None:
     cluster = four()
     keys = {"hsm-ddddddddddd": 3.0, HSMS[0]: 5.0}

@@ -263,8 +263,11 @@ def scale(
         hsms = session.connection.use(Hsms)
         zones = session.connection.use(HsmZones)
         zones.read_ahead()
-        choice = zones.choice(selected) if total else None
-        lifeless = hsms.lifeless_ids(selected, shrinks=total is not None and total < len(selected.hsms))
+        shrinks = total is not None and total < len(selected.hsms)
+        choice = None
+        if total:
+            choice = zones.choice_to_shrink(selected) if shrinks else zones.choice(selected)
+        lifeless = hsms.lifeless_ids(selected, shrinks=shrinks)
         wanted = wanted_counts(selected, total, per_zone, choice, lifeless)
         # The guards check that no HSM to be deleted has the last copy of a key, or is needed by a client.
         if any(wanted.values()):

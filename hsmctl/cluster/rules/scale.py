@@ -95,7 +95,8 @@ def balanced_counts(
 
     Args:
         preferred: The zones that get an HSM first among otherwise equal ones.
-        blocked: By zone, the number of clients that cannot reach it. A lower number breaks the remaining ties.
+        blocked: By zone, the number of clients that cannot reach it. A lower number ranks before `preferred`, unless
+            the cluster is parked.
         avoided: The zones that get no more HSMs than they have.
     """
     counts = hsm_counts(cluster)
@@ -107,10 +108,13 @@ def balanced_counts(
         )
     active_counts = Counter(hsm.zone for hsm in staying_hsms(cluster, (), unhealthy))
     blocked_clients = Counter(blocked)
-    fullest = sorted(
-        counts,
-        key=lambda zone: (-counts[zone], -active_counts[zone], zone not in preferred, blocked_clients[zone], zone),
-    )
+    if not existing_hsms(cluster):
+        fullest = sorted(counts, key=lambda zone: (zone not in preferred, blocked_clients[zone], zone))
+    else:
+        fullest = sorted(
+            counts,
+            key=lambda zone: (-counts[zone], -active_counts[zone], blocked_clients[zone], zone not in preferred, zone),
+        )
     usable_counts = Counter(hsm.zone for hsm in existing_hsms(cluster) if not hsm.creation_failed)
     sheds_failed = total < usable_counts.total() and bool(failed_hsm_ids(cluster, unhealthy))
     balanced = dict.fromkeys(counts, 0)
