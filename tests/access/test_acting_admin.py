@@ -217,7 +217,7 @@ def test_later_tries_do_not_date_an_old_lock(world):
     assert "has no such backup" in world.says("user list")
 
 
-@pytest.mark.parametrize("line", ["user list", "sync check --host"])
+@pytest.mark.parametrize("line", ["user list", "status --host"])
 def test_a_user_who_is_locked_on_one_hsm_is_to_be_unlocked(world, line):
     world.add_admin("alice")
     world.add_admin("bob")
