@@ -6,15 +6,17 @@ from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
+from support.world import World, made_keys
 
 from hsmctl.aws.cluster import BackupState
 from hsmctl.key.rules.key_age import KeyOrigin
 from hsmctl.key.rules.restorable import backup_warnings
-from hsmctl.token.rules.key import Identity, Key, ObjectClass
+from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
 
 TAKEN = datetime(2027, 1, 1, tzinfo=UTC)
 BACKUP = SimpleNamespace(backup_id="backup-a", state=BackupState.READY, created=TAKEN, never_expires=False)
 KEY = Key(identity=Identity(ObjectClass.SECRET, b"1", b"kek"), key_type="AES")
+PRIVATE, PUBLIC = made_keys(KeySpec(kind=KeyKind.RSA, size="2048", label=b"tls", key_id=b"1"))
 
 
 @pytest.mark.parametrize(
@@ -40,3 +42,20 @@ def test_an_imported_pair_gets_one_warning():
     assert warning.startswith("no backup contains web:")
     _, about_the_rest = backup_warnings([BACKUP], 7, [private, public, KEY], origins)
     assert "It may predate kek, whose age is unknown." in about_the_rest
+
+
+@pytest.mark.parametrize(
+    ("private_origin", "says"),
+    [
+        pytest.param({"made": True}, "no backup contains tls", id="the pair was generated"),
+        pytest.param({"made": False, "imported": True}, "may predate tls", id="only the private key was imported"),
+        pytest.param(None, "may predate tls", id="the journal knows neither"),
+    ],
+)
+def test_a_public_key_is_as_old_as_its_private_key_only_if_they_were_generated_together(private_origin, says):
+    (backup,) = World().plane.backups()
+    origins = {}
+    if private_origin:
+        origins[PRIVATE.identity] = KeyOrigin(at=backup.created + timedelta(hours=1), source="", **private_origin)
+    (warning,) = backup_warnings([backup], 7, [PUBLIC], origins)
+    assert says in warning

@@ -7,6 +7,9 @@ from itertools import pairwise
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.net.connectivity import ask, row
+from support.net.network_cases import near
+from support.net.network_rows import entry as entry_row
 
 from hsmctl.base.errors import UsageError
 from hsmctl.net.rules.acl import (
@@ -25,7 +28,7 @@ from hsmctl.net.rules.acl import (
     union,
 )
 from hsmctl.net.rules.cidr import Address, Cidr
-from hsmctl.net.rules.finding import Direction, FindingCode
+from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
 from hsmctl.net.rules.json_row import Row
 
 HERE = Address.parse("10.0.0.7")
@@ -164,3 +167,12 @@ def test_a_tcp_rule_without_ports_is_refused() -> None:
     rule = {"RuleNumber": 1, "Egress": True, "RuleAction": "deny", "CidrBlock": "0.0.0.0/0", "Protocol": "6"}
     with pytest.raises(UsageError, match=r"acl.Entries\[0\]"):
         Acl.read(Row({"NetworkAclId": "acl-1", "Entries": [rule]}, "acl"))
+
+
+@pytest.mark.parametrize(
+    "damage", [{"Egress": None}, {"RuleAction": "log"}, {"PortRange": {"From": 2223}}, {"PortRange": {"To": 2223}}]
+)
+def test_an_acl_entry_that_is_not_understood_gives_no_verdict(damage):
+    document = near()
+    row(document, "NetworkAcls", "acl-h")["Entries"].append(entry_row(200, "deny", "10.0.0.0/8", (2223, 2225)) | damage)
+    assert ask(document).verdict is NetVerdict.UNKNOWN

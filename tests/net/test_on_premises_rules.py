@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.network_cases import SITE, connect, site
+from support.net.network_rows import virtual_interface
 from support.net.site_links import vpn
 
 from hsmctl.net.rules.finding import FindingCode, HopKind, NetVerdict
+
+INSIDE = "10.0.0.0/16"
 
 
 def interface(document: Document) -> Document:
@@ -252,3 +256,89 @@ def test_the_customers_side_is_always_reported_as_not_visible() -> None:
     pair = ask(scenario("vpn"))
     assert codes(pair) == {FindingCode.ONPREM_UNVERIFIABLE, FindingCode.MTU_RISK}
     assert pair.verdict is NetVerdict.REACHABLE
+
+
+def direct_connect():
+    return connect(site("vgw-1"), "private", "vgw-1", INSIDE)
+
+
+@pytest.mark.parametrize(
+    ("accepted", "advertised", "expected"),
+    [
+        (["172.16.0.0/12", SITE], ["172.16.0.0/12", INSIDE], set()),
+        ([INSIDE], [SITE], {FindingCode.DX_PREFIX_NOT_RECEIVED, FindingCode.DX_ALLOWED_PREFIX_MISMATCH}),
+    ],
+    ids=["one of several", "the wrong way round"],
+)
+def test_one_exchanged_route_in_each_direction_must_cover_its_end(accepted, advertised, expected):
+    document = direct_connect()
+    routes = [{"cidr": cidr, "routeDirection": "accepted"} for cidr in accepted]
+    routes += [{"cidr": cidr, "routeDirection": "advertised"} for cidr in advertised]
+    document["snapshot"]["VifRoutes"] = {"dxvif-1": routes}
+    assert deciding(ask(document)) == expected
+
+
+@pytest.mark.parametrize(("second", "verdict"), [("up", NetVerdict.REACHABLE), ("unknown", NetVerdict.UNKNOWN)])
+def test_one_bgp_session_that_is_up_is_enough(second, verdict):
+    document = direct_connect()
+    peers = row(document, "VirtualInterfaces", "dxvif-1")["bgpPeers"]
+    peers[:] = [{**peers[0], "bgpStatus": status} for status in ("down", second)]
+    assert ask(document).verdict is verdict
+
+
+def test_a_deleted_interface_and_an_ended_association_are_no_links():
+    document = direct_connect()
+    row(document, "DxAssociations", "assoc-1")["associationState"] = "disassociated"
+    interface = row(document, "VirtualInterfaces", "dxvif-1")
+    interface.update(virtualInterfaceState="deleted", virtualGatewayId="vgw-1", directConnectGatewayId=None)
+    assert deciding(ask(document)) == {FindingCode.NO_HYBRID_LINK}
+
+
+def test_a_public_interface_needs_no_gateway_and_is_no_link():
+    document = site("vgw-1")
+    document["snapshot"]["VirtualInterfaces"] = [{**virtual_interface("public"), "directConnectGatewayId": None}]
+    assert deciding(ask(document)) == {FindingCode.NO_HYBRID_LINK}
+
+
+def test_a_broken_link_beside_one_that_was_not_understood_does_not_block():
+    document = connect(scenario("vpn"), "private", "vgw-1", INSIDE)
+    vpn(document)["State"] = "pending"
+    row(document, "VirtualInterfaces", "dxvif-1")["virtualInterfaceState"] = "unknown"
+    assert ask(document).verdict is NetVerdict.UNKNOWN
+
+
+def test_the_gateway_of_another_vpc_is_no_way_to_the_site():
+    document = scenario("vpn")
+    row(document, "VpnGateways", "vgw-1")["VpcAttachments"][0]["VpcId"] = "vpc-other"
+    del row(document, "RouteTables", "rtb-h")["Routes"][-1]
+    assert FindingCode.NO_CANDIDATE_PATH in deciding(ask(document))
+
+
+def test_the_transit_gateway_of_another_vpc_is_no_way_to_the_site():
+    document = scenario("transit-vpn")
+    row(document, "TransitGatewayVpcAttachments", "att-h")["VpcId"] = "vpc-other"
+    del row(document, "RouteTables", "rtb-h")["Routes"][-1]
+    assert FindingCode.NO_CANDIDATE_PATH in deciding(ask(document))
+
+
+@pytest.mark.parametrize("unread", ["TransitGatewayAttachments", "TransitGatewayVpcAttachments"])
+def test_networks_are_not_called_unconnected_while_attachments_are_unread(unread):
+    document = site("tgw-1")
+    del row(document, "RouteTables", "rtb-h")["Routes"][-1]
+    assert FindingCode.NO_CANDIDATE_PATH in deciding(ask(document))
+    del document["snapshot"][unread]
+    assert FindingCode.NO_CANDIDATE_PATH not in deciding(ask(document))
+
+
+@pytest.mark.parametrize("unread", ["VpnConnections", "VirtualInterfaces", "DxAssociations"])
+def test_a_gateway_is_not_said_to_have_no_link_while_one_kind_is_unread(unread):
+    document = site("vgw-1")
+    del document["snapshot"][unread]
+    assert ask(document).verdict is NetVerdict.UNKNOWN
+
+
+@pytest.mark.parametrize(("name", "unread"), [("transit-vpn", "VpnConnections"), ("transit-dx", "DxAssociations")])
+def test_the_unread_link_behind_a_transit_gateway_is_unknown(name, unread):
+    document = scenario(name)
+    del document["snapshot"][unread]
+    assert ask(document).verdict is NetVerdict.UNKNOWN

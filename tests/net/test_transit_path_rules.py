@@ -6,6 +6,9 @@ import copy
 
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
+from support.net.network_cases import SITE, joined, tunnelled_transit
+from support.net.network_rows import attachment
+from support.net.network_rows import transit_route as route_row
 from support.net.transit_rows import routes
 
 from hsmctl.net.rules.cidr import Address, Cidr
@@ -213,3 +216,35 @@ def test_egress_rules_cannot_reference_groups_through_a_transit_gateway() -> Non
     pair = ask(document)
     assert deciding(pair) == {FindingCode.SG_REF_NOT_PRESERVED}
     assert "in ingress rules only" in finding(pair, FindingCode.SG_REF_NOT_PRESERVED).sentence
+
+
+@pytest.mark.parametrize(("state", "verdict"), [("blackhole", "blocked"), ("deleted", "reachable")])
+def test_a_deleted_route_of_a_transit_gateway_is_not_used(state, verdict):
+    document = joined()
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-1"].append({**route_row("10.0.1.0/24", None), "State": state})
+    assert ask(document).verdict == verdict
+
+
+def test_a_route_to_a_vpn_does_not_lead_to_a_vpc():
+    document = joined()
+    to_site = attachment("att-x", "vpn", "vpn-1")
+    document["snapshot"]["TransitGatewayAttachments"].append(to_site)
+    document["snapshot"]["VpnConnections"] = tunnelled_transit()["snapshot"]["VpnConnections"]
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-1"].append(route_row("10.0.1.0/24", to_site))
+    assert ask(document).verdict is NetVerdict.BLOCKED
+
+
+def test_a_route_to_another_kind_of_attachment_does_not_lead_to_the_site():
+    document = tunnelled_transit()
+    elsewhere = attachment("att-y", "network-function", "firewall-1")
+    document["snapshot"]["TransitGatewayAttachments"].append(elsewhere)
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-1"][1] = route_row(SITE, elsewhere)
+    assert ask(document).verdict is not NetVerdict.REACHABLE
+
+
+def test_unread_attachments_are_asked_for_and_not_called_missing():
+    document = joined()
+    del document["snapshot"]["TransitGatewayVpcAttachments"]
+    pair = ask(document)
+    assert pair.verdict is NetVerdict.UNKNOWN
+    assert "ec2:DescribeTransitGatewayVpcAttachments" in {finding.action for finding in pair.findings}

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from support.net.connectivity import Document, ask, codes, deciding, finding, row, scenario
 from support.net.inspected_networks import add_arm, appliance_in_one_vpc
+from support.net.network_cases import SITE, by_group, peered, tunnelled
+from support.net.network_rows import route, table
 
 from hsmctl.net.rules.finding import Direction, FindingCode, HopKind, NetVerdict
 
@@ -302,3 +304,71 @@ def test_a_static_route_back_to_the_sender_is_a_loop() -> None:
         }
     )
     assert FindingCode.RT_LOOP in deciding(ask(document))
+
+
+@pytest.mark.parametrize(("state", "verdict"), [("associated", "blocked"), ("disassociated", "reachable")])
+def test_only_an_associated_route_table_decides(state, verdict):
+    document = peered()
+    row(document, "RouteTables", "rtb-c")["Associations"] = [{"Main": True}]
+    without_route = table("rtb-old", row(document, "Vpcs", "vpc-c"), ["sn-c"], main=False)
+    without_route["Associations"][0]["AssociationState"]["State"] = state
+    document["snapshot"]["RouteTables"].append(without_route)
+    assert ask(document).verdict == verdict
+
+
+def test_a_blackhole_to_a_deleted_peering_is_not_blamed_on_another_account():
+    document = peered()
+    document["snapshot"]["VpcPeeringConnections"] = []
+    for route_table in document["snapshot"]["RouteTables"]:
+        route_table["Routes"][-1]["State"] = "blackhole"
+    assert deciding(ask(document)) == {FindingCode.PCX_NOT_ACTIVE, FindingCode.RT_BLACKHOLE}
+
+
+def test_a_blackhole_to_a_deleted_gateway_says_that_it_is_not_attached():
+    document = tunnelled()
+    document["snapshot"]["VpnGateways"] = []
+    row(document, "RouteTables", "rtb-h")["Routes"][-1] = route(SITE, "vgw-1", "blackhole")
+    assert FindingCode.VGW_NOT_ATTACHED in codes(ask(document))
+
+
+def test_a_gateways_table_with_only_the_local_route_delivers():
+    document = tunnelled()
+    edge = table("rtb-edge", row(document, "Vpcs", "vpc-h"), [], main=False)
+    edge["Associations"] = [{"GatewayId": "vgw-1"}]
+    document["snapshot"]["RouteTables"].append(edge)
+    assert ask(document).verdict is NetVerdict.REACHABLE
+
+
+@pytest.mark.parametrize(
+    "status", ["initiating-request", "pending-acceptance", "provisioning", "rejected", "failed", "expired", "deleting"]
+)
+def test_only_an_active_peering_carries_packets(status):
+    document = scenario("peering")
+    assert deciding(ask(document)) == set()
+    row(document, "VpcPeeringConnections", "pcx-1")["Status"]["Code"] = status
+    assert deciding(ask(document)) == {FindingCode.PCX_NOT_ACTIVE}
+
+
+@pytest.mark.parametrize(("status", "prefix"), [("failed", "10.1.0.0/16"), ("rejected", "10.0.128.0/17")])
+def test_overlap_is_blamed_only_for_a_failed_peering_whose_prefixes_overlap(status, prefix):
+    document = scenario("peering")
+    peering = row(document, "VpcPeeringConnections", "pcx-1")
+    peering["Status"]["Code"] = status
+    peering["RequesterVpcInfo"]["CidrBlockSet"] = [{"CidrBlock": prefix}]
+    peering["RequesterVpcInfo"]["Ipv6CidrBlockSet"] = peering["AccepterVpcInfo"]["Ipv6CidrBlockSet"]
+    assert deciding(ask(document)) == {FindingCode.PCX_NOT_ACTIVE}
+
+
+@pytest.mark.parametrize("side", ["RequesterVpcInfo", "AccepterVpcInfo"])
+def test_a_group_reference_across_a_peering_is_unknown_without_both_regions(side):
+    document = by_group(peered())
+    assert ask(document).verdict is NetVerdict.REACHABLE
+    del row(document, "VpcPeeringConnections", "pcx-1")[side]["Region"]
+    assert ask(document).verdict is NetVerdict.UNKNOWN
+
+
+def test_a_peering_of_unknown_regions_hides_no_missing_rule():
+    document = peered()
+    del row(document, "VpcPeeringConnections", "pcx-1")["AccepterVpcInfo"]["Region"]
+    del row(document, "SecurityGroups", "sg-hsm")["IpPermissions"][1]
+    assert deciding(ask(document)) == {FindingCode.SG_INGRESS_NO_MATCH}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from support.net.connectivity import ask, codes, deciding, finding, row, scenario
+from support.net.network_cases import SITE
 from support.net.site_links import vpn
 
 from hsmctl.net.rules.finding import Direction, FindingCode, NetVerdict
@@ -75,3 +76,47 @@ def test_a_route_that_was_set_by_hand_does_not_show_what_bgp_announces() -> None
     pair = ask(document)
     assert pair.verdict == "reachable"
     assert finding(pair, FindingCode.LINK_ROUTES_OPAQUE).severity == "warn"
+
+
+@pytest.mark.parametrize("accepted", [2, None])
+def test_one_tunnel_without_routes_does_not_block(accepted):
+    document = scenario("vpn")
+    first, second = vpn(document)["VgwTelemetry"]
+    first["AcceptedRouteCount"] = 0
+    second["AcceptedRouteCount"] = accepted
+    assert deciding(ask(document)) == set()
+
+
+def test_the_routes_of_a_tunnel_that_is_down_do_not_count():
+    document = scenario("vpn")
+    first, second = vpn(document)["VgwTelemetry"]
+    first["AcceptedRouteCount"] = 0
+    second["Status"] = "DOWN"
+    assert FindingCode.VPN_NO_ACCEPTED_ROUTES in deciding(ask(document))
+
+
+def test_a_tunnel_in_an_unknown_state_is_not_called_down():
+    document = scenario("vpn")
+    first, second = vpn(document)["VgwTelemetry"]
+    first["Status"] = "DOWN"
+    second["Status"] = "NEW WORD"
+    assert ask(document).verdict is NetVerdict.UNKNOWN
+
+
+def test_ipsec_on_one_tunnel_is_enough_to_blame_bgp():
+    document = scenario("vpn-without-bgp")
+    vpn(document)["VgwTelemetry"][0]["StatusMessage"] = "IPSEC IS DOWN"
+    assert FindingCode.VPN_BGP_DOWN in deciding(ask(document))
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"), [("available", set()), ("deleted", {FindingCode.VPN_STATIC_ROUTE_MISSING})]
+)
+def test_a_static_vpn_needs_one_available_route_to_the_site(state, expected):
+    document = scenario("vpn")
+    vpn(document)["Options"]["StaticRoutesOnly"] = True
+    vpn(document)["Routes"] = [
+        {"DestinationCidrBlock": "172.16.0.0/12", "State": "available"},
+        {"DestinationCidrBlock": SITE, "State": state},
+    ]
+    assert deciding(ask(document)) == expected

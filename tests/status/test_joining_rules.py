@@ -20,6 +20,7 @@ from hsmctl.status.rules.facts import CertificateExpiry, Comparison, Facts
 from hsmctl.status.rules.own_check import with_check
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic, rank_problems
 from hsmctl.status.rules.status import cluster_status, exit_code
+from hsmctl.status.rules.sync_findings import judge_coverage, judge_last_check, judge_open_problems
 from hsmctl.status.rules.unfinished import leftover_work, take_unreported, unread_work, work_beside_clusters
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -53,6 +54,9 @@ USER = SyncFinding(
 )
 LACKS = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, cause=Cause.MISSING, brief="", says="lacks")
 COMPARED = Comparison(problems=(LACKS,), at=NOW, saw_every_key=True, stores_problems=False)
+FACTS = Facts(cluster=three_hsms(), at=NOW)
+PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
+MISSING_KEK = SyncFinding(EvidenceKind.KEY, "kek", "", SyncSeverity.DRIFT, EvidenceLevel.LOGIN, cause="missing")
 
 
 def report(keys=(5, 5, 5), free=(1_020,) * 3, **more):
@@ -345,3 +349,48 @@ def test_a_backup_of_a_drill_remains_until_it_is_known_to_be_deleted():
     backups = [Backup(backup_id=state, state=state, cluster_id="t") for state in (*BackupState, BackupState("resting"))]
     backups.append(Backup(backup_id="other", state=BackupState.READY, cluster_id="u"))
     assert [each.backup_id for each in own_backups(backups, "t", "ready")] == ["create_in_progress", "resting"]
+
+
+def evidence(*key_counts, **more):
+    counts = {KEY_METRIC: dict(zip(HSMS, key_counts, strict=False))}
+    return replace(ClusterEvidence(cluster_id=CLUSTER, active=HSMS, at=NOW, counts=counts), **more)
+
+
+def problems_of(finding, stored=(), **more):
+    report = replace(judge(evidence(5, 5, 4, **more)), findings=(finding,))
+    return list(judge_coverage(FACTS, stored, report))
+
+
+def test_a_finding_about_an_hsm_is_left_to_its_state_and_health():
+    assert problems_of(replace(MISSING_KEK, kind=EvidenceKind.HSM)) == []
+    assert problems_of(replace(MISSING_KEK, name=HSMS[0]), moving=(HSMS[0],)) == []
+
+
+def test_a_known_missing_key_explains_a_count_but_no_other_key():
+    stored = [PROBLEM, replace(PROBLEM, sync_finding=MISSING_KEK)]
+    assert problems_of(replace(MISSING_KEK, kind=EvidenceKind.COUNT, name=KEY_METRIC, hsms=HSMS[2:]), stored) == []
+    assert len(problems_of(replace(MISSING_KEK, hsms=HSMS[2:]), stored)) == 1
+
+
+def test_a_gap_that_only_shares_its_name_with_a_client_stays_a_problem():
+    gap = replace(MISSING_KEK, name="app1", severity=SyncSeverity.UNSEEN)
+    facts = replace(FACTS, memory=memory_of(found(gap, "check")))
+    (problem,) = judge_last_check(facts, {"app1"})
+    assert problem.severity is StatusSeverity.UNKNOWN
+
+
+def test_a_stored_sentence_keeps_its_identity_when_another_subject_gets_a_problem():
+    stored = [said("client", "app1", "no CA"), said("client", "app2", "no CA")]
+    (alone,) = judge_open_problems(replace(FACTS, memory=memory_of(stored[0])))
+    assert alone.identity in [
+        problem.identity for problem in judge_open_problems(replace(FACTS, memory=memory_of(*stored)))
+    ]
+
+
+def test_a_comparison_leaves_equal_counts_and_a_running_one_replaces_nothing():
+    comparison = Comparison(problems=(PROBLEM,), at=NOW, saw_every_key=True, stores_problems=False)
+    facts = replace(FACTS, coverage=Ok(judge(evidence(5, 5, 5))), comparison=comparison)
+    assert KEY_METRIC in [finding.about for finding in cluster_status(facts).findings]
+    running = replace(comparison, at=None, stores_problems=True)
+    facts = replace(FACTS, memory=memory_of(verdict_only("in sync")), comparison=running)
+    assert len(cluster_status(facts).problems) == 1

@@ -20,11 +20,20 @@ from hsmctl.base.evidence import Failed, Ok
 from hsmctl.status.io.prometheus import serve_in_background, write_file
 from hsmctl.status.metrics import MetricsCollector
 from hsmctl.status.rules.facts import Facts
-from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families
+from hsmctl.status.rules.metrics import (
+    MetricFamily,
+    MetricsCollection,
+    RegionMetrics,
+    add_file_label,
+    families,
+    finding_families,
+)
+from hsmctl.status.rules.problem import Measurement, PathFault, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
 from hsmctl.status.status import RegionReader
 
 Series = Mapping[str, Sequence[tuple[Mapping[str, str], float]]]
+PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
 
 
 def stood() -> ClusterStatus:
@@ -146,3 +155,27 @@ def test_any_cluster_name_is_a_label_that_prometheus_reads(name: str, tmp_path: 
     (labels, _), *_ = parsed(file.read_text())["hsmctl_cluster_level"]
     assert labels["name"].startswith("a")
     assert labels["name"].isprintable()
+
+
+def test_a_finding_has_only_the_series_and_labels_of_its_topic():
+    findings = (
+        replace(PROBLEM, topic=StatusTopic.CAPACITY, about="keys", measurement=Measurement(value=0.9, timestamp=NOW)),
+        replace(PROBLEM, topic=StatusTopic.REACH, path=PathFault(code="NO_ROUTE"), grade=None),
+        PROBLEM,
+    )
+    region = RegionMetrics(labels={}, statuses=[ClusterStatus(cluster=three_hsms(), findings=findings)])
+    labels = {
+        family.name: [series[0] for series in family.samples]
+        for family in families(MetricsCollection(places=(region,)), NOW)
+    }
+    assert [series["grade"] for series in labels["hsmctl_finding_level"]] == ["reported", "", "reported"]
+    assert [series["cause"] for series in labels["hsmctl_finding_cause"]] == ["NO_ROUTE"]
+    assert [series["limit"] for series in labels["hsmctl_limit_used_ratio"]] == ["keys"]
+    assert labels.keys().isdisjoint({"hsmctl_token_keys", "hsmctl_newest_backup_time_seconds"})
+    assert finding_families([]) == ()
+
+
+def test_a_region_is_shared_with_a_file_that_has_its_own_label():
+    metric = MetricFamily("hsmctl_place_read", "", (({"region": "eu"}, 1),))
+    (labelled,) = add_file_label([metric], "a.prom", [{"region": "eu", "file": "b.prom"}])
+    assert labelled.samples == (({"region": "eu", "file": "a.prom"}, 1),)

@@ -3,6 +3,7 @@
 import json
 import re
 import sys
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
@@ -16,6 +17,8 @@ from hsmctl.base.manual_pages import manual_text
 from hsmctl.status.rules.alerts import FINDING_ALERTS
 from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.rules_file import rules_file
+
+PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
 
 
 def test_every_topic_has_an_alert_and_every_alert_a_runbook():
@@ -119,3 +122,10 @@ def test_a_unit_for_nobody_needs_no_home(monkeypatch):
     lines = hsmctl(World(), "metrics", "unit", "--serve", "--user", "nobody", "--", "--probe-only").out.splitlines()
     assert {"User=nobody", "ProtectHome=yes", "Environment=HSMCTL_CONFIG=/etc/hsmctl/config.toml"} <= {*lines}
     assert "ExecStart=/bin/true metrics serve --every 60s --sync-every 300s --probe-only" in lines
+
+
+def test_an_alert_needs_its_topic_and_its_severity():
+    warning = replace(PROBLEM, topic=StatusTopic.HSM, severity=StatusSeverity.WARNING)
+    (alert,) = [alert for alert in FINDING_ALERTS if alert.matches(warning)]
+    assert '{topic=~"hsm|zones",severity="warning"}' in alert.expression(StatusSeverity.WARNING)
+    assert "severity: critical" in rules_file()

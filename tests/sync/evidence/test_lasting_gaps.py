@@ -11,6 +11,7 @@ from support.world import NOW
 
 from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Ok
+from hsmctl.cluster.rules.count_gaps import select_recent
 from hsmctl.cluster.rules.lasting_gaps import gap_trend, present_gap
 from hsmctl.cluster.rules.safety_checks import caught_up, equal_counts
 
@@ -170,3 +171,19 @@ def test_a_replacement_waits_while_a_new_hsm_of_a_busy_cluster_has_only_been_beh
     assert not equal_counts(["old", "new"], samples, NOW, can_wait=True).holds
     assert not caught_up(["new"], ["old"], samples, NOW).holds
     assert "can miss a gap" in equal_counts(["old", "new"], samples, NOW).why
+
+
+@pytest.mark.parametrize(("second", "lasts"), [((4, 4), True), ((4, 5), False), ((5, 4), False), ((5, 5), False)])
+def test_the_first_counts_of_a_cluster_differ_only_if_they_never_met(second, lasts):
+    minutes = (NOW - timedelta(minutes=1), NOW)
+    counts = {"hsm-1": dict.fromkeys(minutes, 5), "hsm-2": dict(zip(minutes, second, strict=True))}
+    assert bool(gap_trend(counts, NOW).lasting) is lasts
+
+
+def test_hsms_without_counts_do_not_differ():
+    assert not gap_trend({"hsm-1": {}, "hsm-2": {}}, NOW).lasting
+
+
+def test_recent_counts_are_those_of_the_last_15_minutes():
+    samples = [Sample(NOW - timedelta(minutes=age), 5) for age in (16, 15, 1)]
+    assert select_recent({"hsm-1": samples}, NOW) == {"hsm-1": samples[1:]}

@@ -1,6 +1,4 @@
-"""Each condition of replicating keys and their users to a clone, alone."""
-
-from __future__ import annotations
+"""Which keys and users are replicated to a clone, and what refuses that."""
 
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Collecting approvals: whose token is deleted, how long one is used, and when there are enough signatures."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import replace
 from hashlib import sha256

@@ -1,6 +1,4 @@
-"""Each condition of the verdict on a client's configuration, alone and at its limit."""
-
-from __future__ import annotations
+"""The verdict on a client's configuration: each finding alone, at its limit, and beside others."""
 
 from dataclasses import replace
 from datetime import timedelta

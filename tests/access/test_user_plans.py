@@ -1,6 +1,4 @@
-"""Conditions of planning and running a change of a user, each alone."""
-
-from __future__ import annotations
+"""The plans that change a user: what they ask in advance, what they warn of, and what they say afterwards."""
 
 from dataclasses import replace
 

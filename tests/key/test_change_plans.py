@@ -1,23 +1,19 @@
-"""Each condition of the plans that delete and change keys, and of their warnings, alone."""
+"""The plans that delete, rename and change keys: what they refuse, whom they ask, and what they warn of."""
 
 from dataclasses import replace
-from datetime import timedelta
 
 import pytest
 from support.cluster.plan_world import run
 from support.state.remembered import keep
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, aes, lab_context, made_keys
 
-from hsmctl.base.errors import Conflict, Interrupted, Unreachable, UsageError
+from hsmctl.base.errors import Interrupted, Unreachable, UsageError
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.changing.delete import KeyDeletion
 from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.set_rename import KeyAttributes
-from hsmctl.key.rules.key_age import KeyOrigin
-from hsmctl.key.rules.kms_keys import check_no_backing_key
-from hsmctl.key.rules.restorable import backup_warnings
 from hsmctl.state.rules.observation import Observation, Scope, SeenKey, StoredFinding, Subject, Topic, keys_of
 from hsmctl.state.rules.open_problems import unclosed_problems
 from hsmctl.token.replicas import lab_replicas
@@ -214,43 +210,6 @@ def test_a_change_that_keeps_the_label_says_nothing_about_labels(tmp_path):
 )
 def test_taking_a_use_away_gets_a_warning_unless_the_key_is_known_to_lack_it(tmp_path, key, warns):
     assert ("no longer sign" in warnings_of_change(tmp_path, key, sign=False)) is warns
-
-
-BACKING_KEY = aes("arn:aws:kms:eu-central-1:111122223333:key/1234")
-
-
-def test_the_key_material_of_a_kms_key_is_refused():
-    with pytest.raises(Conflict, match="belongs to KMS"):
-        check_no_backing_key([BACKING_KEY])
-
-
-@pytest.mark.parametrize(
-    "key",
-    [
-        pytest.param(replace(BACKING_KEY, key_type="RSA"), id="no AES key"),
-        pytest.param(replace(BACKING_KEY, attributes=BACKING_KEY.attributes | {"extractable"}), id="extractable"),
-        pytest.param(DATA, id="another label"),
-    ],
-)
-def test_a_key_that_kms_cannot_have_made_is_not_refused_for_kms(tmp_path, key):
-    assert KeyWorld(tmp_path, key, is_cluster=False).plan_delete(key).unmet == ()
-
-
-@pytest.mark.parametrize(
-    ("private_origin", "says"),
-    [
-        pytest.param({"made": True}, "no backup contains tls", id="the pair was generated"),
-        pytest.param({"made": False, "imported": True}, "may predate tls", id="only the private key was imported"),
-        pytest.param(None, "may predate tls", id="the journal knows neither"),
-    ],
-)
-def test_a_public_key_is_as_old_as_its_private_key_only_if_they_were_generated_together(private_origin, says):
-    (backup,) = World().plane.backups()
-    origins = {}
-    if private_origin:
-        origins[PRIVATE.identity] = KeyOrigin(at=backup.created + timedelta(hours=1), source="", **private_origin)
-    (warning,) = backup_warnings([backup], 7, [PUBLIC], origins)
-    assert says in warning
 
 
 def test_an_interruption_while_other_copies_are_looked_for_ends_the_plan(tmp_path):

@@ -1,7 +1,5 @@
 """Filters select keys by what they are, never by what is unknown; a plan for many keys is a summary."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import timedelta
 

@@ -1,17 +1,17 @@
-"""Each condition of setting a password, and of replacing a stored one, alone."""
+"""Replacing a stored password: when the old one is copied, and which copy is used again."""
 
 from dataclasses import replace
 
 import pytest
 from support.access.vault import Vault
 from support.host.memory_clients import ADMIN_PASSWORD
-from support.world import CLUSTER, HSMS
+from support.world import CLUSTER
 
 from hsmctl.access.actions import AccessAction
-from hsmctl.access.password_change import PasswordChanges, TypedInputs
+from hsmctl.access.password_change import PasswordChanges
 from hsmctl.access.user import UserAccounts
 from hsmctl.base.errors import ExitCode, UsageError
-from hsmctl.base.secret import Secret, Source, SourceKind
+from hsmctl.base.secret import Secret
 from hsmctl.host.approval import AdminAccess
 from hsmctl.password.rotation import FINGERPRINT, KEPT_IN, PasswordRotation, fingerprint
 
@@ -26,11 +26,6 @@ def vault(tmp_path):
     return Vault(tmp_path, "ssm")
 
 
-def change_user(vault, name, **state):
-    for users in vault.hsms.users.values():
-        users[name] = replace(users[name], **state)
-
-
 def plan_change(vault, name, sink=""):
     accounts = vault.connect().use(UserAccounts)
     return accounts.plan_password(vault.plane.held[CLUSTER], AdminAccess(cluster_id=CLUSTER), name, sink)
@@ -38,90 +33,6 @@ def plan_change(vault, name, sink=""):
 
 def copies(vault):
     return [name for name in vault.stored.parameters if "replaced" in name]
-
-
-def planned(vault, verb):
-    return " ".join(vault.run(f"user {verb} {USER} --cluster {CLUSTER} --dry-run").out.split())
-
-
-def store_only_for_keys(vault):
-    """The context gets the user's password from a command, which only work on keys uses."""
-    command = Source(SourceKind.COMMAND, ("echo", ADMIN_PASSWORD))
-    vault.context = replace(vault.context, password=command, passwords={"admin": vault.source("admin")})
-
-
-def test_a_typed_password_needs_no_confirmation_whoever_shares_the_stored_one(vault):
-    store_only_for_keys(vault)
-    vault.add_cluster()
-    change_user(vault, USER, failures=5)
-    assert "may be that of" not in planned(vault, "unlock")
-
-
-def test_a_user_that_is_created_again_with_a_shared_password_needs_a_confirmation(vault):
-    store_only_for_keys(vault)
-    vault.add_cluster()
-    del vault.hsms.users[HSMS[1]][USER]
-    assert "may be that of" in planned(vault, "repair")
-
-
-def test_a_user_without_a_stored_password_is_repaired_without_a_confirmation(vault):
-    del vault.context.passwords[USER]
-    del vault.hsms.users[HSMS[1]][USER]
-    assert "would be refused" not in planned(vault, "repair")
-
-
-def test_a_stored_password_that_hsmctl_never_changed_needs_no_confirmation(vault):
-    change_user(vault, USER, failures=5)
-    assert "confirm" not in planned(vault, "unlock")
-
-
-def test_a_shared_password_that_may_be_another_clusters_needs_a_confirmation(vault):
-    vault.add_cluster()
-    change_user(vault, USER, failures=5)
-    assert "may be that of" in planned(vault, "unlock")
-
-
-def test_a_shared_password_that_hsmctl_has_set_on_this_cluster_needs_no_confirmation(vault):
-    vault.change(USER, f"--sink {vault.sink('own')}")
-    vault.storage(USER).replace(vault.password(USER))
-    vault.add_cluster()
-    change_user(vault, USER, failures=5)
-    assert "may be that of" not in planned(vault, "unlock")
-
-
-@pytest.mark.parametrize(
-    ("name", "state", "sink", "must_differ"),
-    [
-        pytest.param(USER, {}, "", True, id="a healthy user"),
-        pytest.param(USER, {"failures": 5}, "", False, id="a locked user cannot log in to test it"),
-        pytest.param(USER, {"mfa": True}, "", False, id="nor can a user with MFA"),
-        pytest.param("admin", {"mfa": True}, "", True, id="the admin's own password needs no login"),
-        pytest.param(USER, {}, "ssm:/hsm/next", False, id="it is not typed"),
-    ],
-)
-def test_a_typed_password_is_compared_with_the_current_one_where_that_is_possible(
-    vault, name, state, sink, must_differ
-):
-    del vault.context.passwords[name]
-    change_user(vault, name, **state)
-    steps = plan_change(vault, name, sink).steps
-    assert any(TypedInputs.of(step.inputs).must_differ for step in steps) is must_differ
-
-
-def test_a_pending_password_of_another_user_does_not_keep_the_admin_from_changing_it(vault):
-    vault.change(USER)
-    vault.forget_journal_after("step-done", 3)
-    vault.storage(USER).pending().put(vault.password(USER))
-    vault.storage(USER).replace(OLD)
-    assert plan_change(vault, USER).unmet == ()
-
-
-def test_an_unusable_value_that_a_clone_may_need_is_not_replaced(vault):
-    vault.plane.held[CLUSTER] = replace(vault.plane.held[CLUSTER], source_backup_id="backup-1")
-    vault.stored.parameters[f"/hsm/{USER}"] = NO_PASSWORD
-    vault.change(USER, code=ExitCode.USAGE)
-    assert vault.stored.parameters[f"/hsm/{USER}"] == NO_PASSWORD
-    assert vault.password(USER) == OLD
 
 
 def finish(steps):
