@@ -170,10 +170,19 @@ class Logins:
         names = [*self.named_users(cluster_id)]
         if is_asking(Asking.KEYS):
             context = self._connection.context_of(cluster_id)
-            excused_names = {name.lower() for name in context.excused_users}
-            typed_names = [name for name, source in context.passwords.items() if not is_stored(source)]
-            names = [context.user.lower(), *names, *(name for name in typed_names if name not in excused_names)]
+            names = [context.user.lower(), *names, *self._typed_users(context)]
         return tuple(dict.fromkeys(filter(None, names)))
+
+    def _typed_users(self, context: Context) -> list[str]:
+        """Return the users with `prompt` under a cluster's `passwords`, unless it only keeps checks from logging in.
+
+        That is so for a retired user, and for a count-only user whose `prompt` hides the context's stored password.
+        """
+        shared_source = self._connection.context.password_source
+        hidden_names = (name for name in context.count_only_users if is_stored(shared_source(name)))
+        skipped_names = {name.lower() for name in (*context.retired_users, *hidden_names)}
+        typed_names = (name for name, source in context.passwords.items() if not is_stored(source))
+        return [name for name in typed_names if name not in skipped_names]
 
     def hold_for_deletion(self, cluster_id: str, user: str) -> None:
         """Keep a crypto user's password until the change ends, and ask if it is not at hand. An empty entry declines.

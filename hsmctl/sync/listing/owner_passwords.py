@@ -30,11 +30,25 @@ def password_command(connection: Connection, cluster_id: str, owners: Collection
     return connection.use(PasswordPlaces).missing_place_command(cluster_id, *users)
 
 
+def listing_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
+    """Return the check that asks for these users' passwords; if none would, their `password_command`."""
+    store_passwords = password_command(connection, cluster_id, owners)
+    if store_passwords and _are_asked_for(connection, cluster_id, {*owners} - {KMS_USER}):
+        return _asking_check(cluster_id)
+    return store_passwords
+
+
 def typing_hint(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
     """Return how the operator can type the passwords of these users instead of storing them."""
-    with asking(Asking.KEYS):
-        is_asked_for = all(connection.logins.can_get_password(cluster_id, owner) for owner in owners)
-    if owners and is_asked_for:
-        check = Command("sync check", cluster=cluster_id, options={"--via": "login"})
-        return "or type it, which a scheduled check cannot: " + check
+    if owners and _are_asked_for(connection, cluster_id, owners):
+        return "or type it, which a scheduled check cannot: " + _asking_check(cluster_id)
     return "or give prompt as the place, and type it with --via login; a scheduled check cannot"
+
+
+def _are_asked_for(connection: Connection, cluster_id: str, owners: Collection[str]) -> bool:
+    with asking(Asking.KEYS):
+        return all(connection.logins.can_get_password(cluster_id, owner) for owner in owners)
+
+
+def _asking_check(cluster_id: str) -> Command:
+    return Command("sync check", cluster=cluster_id, options={"--via": "login"})

@@ -140,7 +140,7 @@ class LastCopySearch:
             rests_on_counts=rests_on_counts,
             may_settle=counts_may_settle and not self._failure and all(copy.has_missed_key for copy in copies),
             password_command=password_command(self._connection, self._cluster.cluster_id, owners_to_list),
-            asks_for_passwords=any(hsm.has_missed_key for hsm in self.decision.hsms),
+            asks_for_passwords=bool(self.skipped_owners) and any(hsm.has_missed_key for hsm in self.decision.hsms),
         )
 
     def faulty(self, hsm: Hsm, key_counts: Samples) -> FaultyHsm:

@@ -581,6 +581,8 @@ def _check_fault(guard: RepairGuard) -> Precondition:
     )
     if faulty.has_failed or (faulty.certainly_lacks_keys and guard.has_fresh_evidence):
         return replace(check, holds=True, why=f"it {faulty.fault}")
+    if guard.is_behind_by_unlisted_keys:
+        return replace(check, holds=True, why="it stays behind in the key counts")
     if guard.evidence.connected is not None and not guard.evidence.reaches_all:
         probe = Command("net probe", cluster=cluster_id, options={"--client": guard.evidence.host})
         return replace(check, why=f"AWS reports no failure, but {guard.evidence.host} misses an HSM", fix=probe)

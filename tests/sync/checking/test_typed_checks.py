@@ -1,6 +1,7 @@
 """Which passwords a sync check asks for, and how it offers typing."""
 
 from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 from support.model.keyboard import PROMPT, Keyboard
@@ -32,7 +33,22 @@ def test_asking_for_keys_asks_the_user_and_the_owners_with_prompt(via):
     passwords = dict.fromkeys(("admin", PAY, "cu_batch"), PROMPT)
     with without_passwords(passwords=passwords, count_only_users=("cu_batch",)) as keyboard:
         assert keyboard.run(f"sync check orders --via {via}").code == ExitCode.OK
-        assert keyboard.asked == [OPS, PAY]
+        assert keyboard.asked == [OPS, PAY, "cu_batch"]
+
+
+@pytest.mark.parametrize(
+    ("excused", "asked"), [({"count_only_users": (PAY,)}, []), ({"retired_users": (PAY,)}, []), ({}, [PAY])]
+)
+def test_a_prompt_that_only_hides_a_stored_password_asks_nothing(excused, asked):
+    with playing("plain") as scene:
+        context = scene.machine.context
+        cluster_id = scene.cluster.cluster_id
+        entry = replace(context.cluster[cluster_id], passwords={PAY: PROMPT}, **excused)
+        stored = {PAY: context.password}
+        scene.machine.context = replace(context, crypto_users=(), passwords=stored, cluster={cluster_id: entry})
+        keyboard = Keyboard(scene.machine)
+        keyboard.run("sync check orders --via login")
+        assert keyboard.asked == asked
 
 
 def test_a_check_of_keys_without_the_password_is_incomplete():

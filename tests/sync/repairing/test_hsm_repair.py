@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
+from support.model.keyboard import Keyboard
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.model.true_cluster import CRYPTO_USER, USERS, KeyCopy
 from support.model.walk import Scene, Setting, walking
@@ -465,6 +466,20 @@ def test_keys_that_cannot_be_compared_refuse_it_before_the_purchase(setting, can
         incident.lose_key()
         incident.assert_stopped(incident.repair(), "has already missed a key", bought=0)
         assert any("--repair" in line for line in incident.advice()) is can_be_asked
+
+
+def test_a_gap_that_nobody_can_list_is_refused_only_for_a_possible_last_copy(beside_kms):
+    beside_kms.cluster.lose(KMS_KEY, [beside_kms.faulty])
+    beside_kms.sleep(HOUR)
+    beside_kms.assert_stopped(beside_kms.repair(), "cannot list the keys of kmsuser", bought=0)
+    beside_kms.assert_repaired(beside_kms.repair("--allow-last-copy accepted"))
+
+
+def test_a_gap_that_a_listing_of_all_keys_refutes_is_no_fault(incident):
+    counts = incident.cluster.hsms[incident.faulty].counts
+    at, (keys, users) = counts[-1]
+    counts[-1] = (at, (keys - 1, users))
+    incident.assert_stopped(incident.repair("--allow-last-copy accepted"), "is not known to be faulty", bought=0)
 
 
 def test_a_missing_key_of_kms_could_hide_a_last_copy(beside_kms):
@@ -993,10 +1008,10 @@ def add_and_check_then_forget_the_passwords(incident):
     incident.machine.context = replace(incident.machine.context, user="", crypto_users=(), password=None)
 
 
-def test_without_a_stored_password_an_earlier_reading_and_new_counts_suffice(incident):
+def test_without_a_stored_password_only_a_typed_one_clears_the_deletion(incident):
     add_and_check_then_forget_the_passwords(incident)
-    incident.repair()
-    assert incident.faulty not in incident.cluster.hsms
+    incident.assert_stopped(incident.repair(), "type the passwords at a terminal", bought=0)
+    incident.assert_repaired(Keyboard(incident.machine).run(f"hsm replace {incident.faulty} --repair"))
 
 
 @pytest.mark.parametrize("command", ["replace --repair", "remove --allow-unequal lacking"])
@@ -1006,14 +1021,14 @@ def test_without_a_stored_password_the_missing_key_hides_no_later_last_copy(inci
     incident.sleep(6 * MINUTE)
     ran = incident.run(f"hsm {command} {incident.faulty} --confirm 4d5e6f")
     incident.assert_stopped(ran, "would destroy 1 key", bought=0)
-    assert "--via each-hsm" in ran.err
+    assert "type the passwords at a terminal" in ran.err
 
 
-def test_without_a_stored_password_an_hsm_that_answers_needs_counts(incident):
+def test_without_a_stored_password_an_uncounted_hsm_that_answers_stays(incident):
     add_and_check_then_forget_the_passwords(incident)
     incident.cluster.hsms[incident.faulty].counts.clear()
     incident.sleep(HOUR)
-    incident.assert_stopped(incident.repair(), "no recent key counts", bought=0)
+    incident.assert_stopped(incident.repair(), "cannot list the keys of cu_ops", bought=0)
 
 
 def test_a_dead_hsm_stays_if_its_replacement_dies_too(incident):

@@ -877,10 +877,12 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
     if situation.has_cli_host and not situation.can_list_keys and situation.section:
         command = situation.section.command({"user": Blank("NAME")})
         return NextStep(StepAction.REPLACE, "Name a crypto user, and check again", f"{risk}.", command)
-    if not situation.password_command:
+    listing = situation.password_command
+    if not listing:
         return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
-    title = "Give the missing password, and check again"
-    return NextStep(StepAction.REPLACE, title, f"{risk}.", situation.password_command)
+    if isinstance(listing, Command) and listing.verb == "sync check":
+        return NextStep(StepAction.REPLACE, "List the owner's keys", f"{risk}.", listing)
+    return NextStep(StepAction.REPLACE, "Give the password's place, or `prompt` to type it", f"{risk}.", listing)
 
 
 def _doubt_of_counts(hsms: Sequence[LeavingHsm]) -> str:

@@ -76,7 +76,7 @@ class RemovalRisks:
     password_command: str = ""
     """The command that says where the passwords of `owners_to_list` are."""
     asks_for_passwords: bool = False
-    """Whether a leaving HSM has missed a key, so that a plan at a terminal asks every owner."""
+    """Whether a leaving HSM has missed a key, so that a plan at a terminal asks the owners that were skipped."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -187,15 +187,23 @@ def support_advice(cluster_id: str) -> str:
     return "ask AWS Support: " + Command("sync evidence", cluster=cluster_id)
 
 
+def _ways_to_list(risks: RemovalRisks) -> Iterator[str]:
+    if risks.asks_for_passwords:
+        yield "type the passwords at a terminal"
+    if risks.password_command:
+        yield "let hsmctl list those keys: " + risks.password_command
+
+
 def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     """Yield the alternatives that a refusal offers, the safest first and the waiver last.
 
     No waiver is offered where the counts show a loss.
     """
     support = support_advice(cluster_id)
+    listing = join_text(", or ", _ways_to_list(risks))
     if any(copy.surplus for copy in risks.copies):
-        if risks.password_command:
-            yield "let hsmctl list those keys: " + risks.password_command
+        if listing:
+            yield listing
         elif risks.obstacle:
             yield "let hsmctl read each HSM (" + risks.obstacle + ")"
         yield "keep the HSM, and " + support
@@ -203,9 +211,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
     users = [copy.name for copy in risks.copies if copy.is_user and copy.name]
     repairs = ["run " + Command("user repair", user, cluster=cluster_id) for user in users[:_MOST_NAMED]]
     has_unlisted = any(copy.is_unlisted for copy in risks.copies)
-    if has_unlisted and risks.password_command:  # that also lets the counts show where a listed key is
-        typing = "type the passwords at a terminal, or " if risks.asks_for_passwords else ""
-        repairs.append(f"{typing}let hsmctl list those keys: " + risks.password_command)
+    if has_unlisted and listing:  # that also lets the counts show where a listed key is
+        repairs.append(listing)
     elif len(repairs) < sum(not copy.is_out_of_reach for copy in risks.copies):
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     if repairs:

@@ -30,7 +30,7 @@ from hsmctl.host.rules.user import KMS_USER
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, some_hsms
+from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, some_hsms
 from hsmctl.sync.rules.evidence.unlisted_owners import hsms_that_missed_keys
 from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_copy import (
@@ -138,6 +138,14 @@ class RepairGuard:
         Otherwise only an earlier check says that it lacks a key, which AWS may have copied since.
         """
         return self.evidence.keys is not None or self.leaving.totals.is_behind
+
+    @property
+    def is_behind_by_unlisted_keys(self) -> bool:
+        """Whether only a lasting gap in the counts shows its fault. Its deletion then needs an override."""
+        decision = self.leaving.decision
+        gaps = (finding for finding in decision.findings if finding.name == KEY_METRIC and finding.cause == LASTING_GAP)
+        has_gap = any(self._hsm_id in gap.hsms for gap in gaps)
+        return has_gap and decision.unlisted_owners is not None and not self.faulty.lacked_keys
 
     @property
     def evidence(self) -> ClusterEvidence:

@@ -1,0 +1,240 @@
+"""Printed advice leads on in every ordinary way of working: no step is refused, and none advises itself."""
+
+import re
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+from support.model.client_hosts import ClientHosts
+from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded, is_mute, lacks_key
+from support.model.judge import Change
+from support.model.keyboard import PROMPT, Keyboard
+from support.model.timeline import HOUR, MINUTE
+from support.model.true_cluster import UNLISTED_OWNER
+from support.model.walk import walking
+
+from hsmctl.base.errors import ExitCode
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
+from hsmctl.host.rules.user import KMS_USER
+
+pytestmark = pytest.mark.extended
+
+SUPPORT = "sync evidence"
+_MOST_STEPS = 8
+_READS = ("sync check", "status")
+
+
+def stored(scene):
+    pass
+
+
+def typed(scene):
+    Keyboard(scene.machine).store_nothing()
+
+
+def user_without_password(scene):
+    Keyboard(scene.machine).store_nothing(password=None)
+
+
+def only_local(scene):
+    scene.cluster.host = "local"
+    machine = scene.machine
+    machine.consoles = ClientHosts(scene.cloud, machine.clock, machine.consoles.breaker, reads_each_hsm=True)
+    own_entry = {scene.cluster.cluster_id: ClusterEntry(clients=("local",))}
+    machine.context = replace(machine.context, clients=(ClientEntry(name="local"),), cluster=own_entry)
+
+
+def no_host(scene):
+    scene.machine.consoles.names = tuple
+    nothing = {"clients": (), "cluster": {}, "user": "", "password": None, "crypto_users": (), "passwords": {}}
+    scene.machine.context = replace(scene.machine.context, **nothing)
+
+
+def lacks_unlisted_key(scene):
+    scene.cluster.add_unlisted_owner()
+    scene.cluster.lose(key_of(scene, UNLISTED_OWNER), [scene.faulty])
+
+
+def lacks_key_beside_unlisted_owner(scene):
+    scene.cluster.add_unlisted_owner()
+    lacks_key(scene)
+
+
+def lacks_key_of_count_only_user(scene):
+    scene.machine.context = replace(scene.machine.context, count_only_users=(UNLISTED_OWNER,))
+    lacks_unlisted_key(scene)
+
+
+def lacks_key_of_kms(scene):
+    scene.cluster.add_unlisted_owner(KMS_USER)
+    scene.cluster.lose(key_of(scene, KMS_USER), [scene.faulty])
+
+
+def lacks_key_under_another_hold(scene):
+    scene.run("sync hold set orders --reason audit")
+    scene.cloud.timeline.sleep(HOUR)
+    lacks_key(scene)
+
+
+def key_of(scene, owner):
+    return next(label for label, key_owner in scene.cluster.owners.items() if key_owner == owner)
+
+
+FAULTS = (
+    lacks_key,
+    lacks_key_beside_unlisted_owner,
+    lacks_unlisted_key,
+    lacks_key_of_count_only_user,
+    lacks_key_of_kms,
+    lacks_key_under_another_hold,
+    is_dead,
+    is_degraded,
+    is_mute,
+)
+
+
+class Operator:
+    """Takes the first printed step that needs nobody else, at a terminal."""
+
+    def __init__(self, scene):
+        self.scene = scene
+        self.steps = []
+        self.transcript = ""
+
+    def run(self, line):
+        scene = self.scene
+        scene.judge.change = Change(scene.machine, line, scene.cloud.timeline.now)
+        hsm_ids = re.findall(r"hsm-\w+", line)
+        is_repair = "--repair" in line or not hsm_ids
+        word = scene.cluster.cluster_id if is_repair else hsm_ids[0]
+        ran = Keyboard(scene.machine).run(line, confirmation=word[-6:])
+        scene.judge.follow_truth()
+        self.transcript += f"$ {line}\n{ran.out}{ran.err}exit {ran.code}\n"
+        return ran
+
+    def follow(self):
+        """Return the last alarm if it has no step but those of other people; nothing if the cluster is healthy."""
+        alarm = self._alarm()
+        while alarm:
+            lines = re.findall(r"next: hsmctl (.*)", alarm)
+            line = next((line for line in lines if not line.startswith(SUPPORT)), None)
+            if line is None:
+                return alarm
+            assert line not in self.steps[-1:], f"a step advises itself\n{self.transcript}"
+            assert len(self.steps) < _MOST_STEPS, f"the steps do not end\n{self.transcript}"
+            self.steps.append(line)
+            alarm = self._take(line) or self._alarm()
+        return ""
+
+    def _take(self, line):
+        """Return the output of a check that still fails."""
+        if line.startswith("config set"):
+            context = self.scene.machine.context
+            passwords = context.passwords | dict.fromkeys(re.findall(r"passwords\.(\w+)", line), PROMPT)
+            self.scene.machine.context = replace(context, passwords=passwords)
+            return ""
+        ran = self.run(line.replace("REASON", "accepted"))
+        if line.startswith(_READS):
+            return ran.out if ran.code else ""
+        assert ran.code == ExitCode.OK, f"a step is refused\n{self.transcript}"
+        self.scene.cloud.timeline.sleep(40 * MINUTE)
+        return ""
+
+    def _alarm(self):
+        answers = [self.run(f"{check} orders") for check in _READS]
+        return next((ran.out for ran in answers if ran.code), "")
+
+
+@contextmanager
+def working(way, fault):
+    with walking(SETTINGS["plain"]) as walk:
+        scene = FaultyScene(walk)
+        way(scene)
+        fault(scene)
+        scene.cloud.timeline.sleep(40 * MINUTE)
+        yield scene
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("way", [stored, typed, user_without_password, only_local])
+def test_with_a_client_host_the_advice_replaces_the_faulty_hsm(way, fault):
+    with working(way, fault) as scene:
+        operator = Operator(scene)
+        assert operator.follow() == "", operator.transcript
+        assert list(scene.cluster.former_hsms) == [scene.faulty]
+        assert len(scene.cloud.purchases) == 1
+        assert scene.lost_items == []
+
+
+@pytest.mark.parametrize("fault", [is_dead, is_degraded])
+def test_without_a_client_host_one_repair_replaces_a_failed_hsm(fault):
+    with working(no_host, fault) as scene:
+        operator = Operator(scene)
+        assert operator.follow() == "", operator.transcript
+        assert len(operator.steps) == 1
+        assert list(scene.cluster.former_hsms) == [scene.faulty]
+
+
+def test_without_a_client_host_a_gap_is_held_and_handed_on_until_it_has_closed():
+    with working(no_host, lacks_key) as scene:
+        operator = Operator(scene)
+        alarm = operator.follow()
+        assert [step.split()[:3] for step in operator.steps] == [["sync", "hold", "set"]]
+        assert "cloudhsm-cli key list" in alarm
+        assert SUPPORT in alarm
+        scene.cluster.repair("kek-1")
+        scene.cloud.timeline.sleep(HOUR)
+        assert operator.follow() == "", operator.transcript
+        assert operator.steps[-1].startswith("sync hold release")
+
+
+def test_without_a_client_host_a_mute_hsm_gets_one_neighbor_and_stays():
+    with working(no_host, is_mute) as scene:
+        operator = Operator(scene)
+        assert operator.run("status orders").code == ExitCode.PARTIAL
+        alarm = operator.follow()
+        (addition,) = operator.steps
+        (mute,) = (hsm for hsm in scene.cloud.held[scene.cluster.cluster_id].hsms if hsm.hsm_id == scene.faulty)
+        assert f"--zone {mute.zone}" in addition
+        assert SUPPORT in alarm
+        assert not re.search(r"hsm (remove|replace)", operator.transcript)
+        scene.cloud.timeline.sleep(48 * HOUR)
+        assert "hsm add" not in scene.run("status orders").out
+
+
+def test_counts_that_are_only_late_buy_nothing():
+    with working(no_host, stored) as scene:
+        is_mute(scene)
+        scene.cloud.timeline.sleep(20 * MINUTE)
+        first = re.findall(r"Check again at \S+", scene.run("sync check orders").out)
+        scene.cloud.timeline.sleep(2 * MINUTE)
+        assert first
+        assert re.findall(r"Check again at \S+", scene.run("sync check orders").out) == first
+
+
+def test_an_hsm_that_was_never_counted_may_be_new():
+    with working(no_host, is_mute) as scene:
+        counts = scene.cluster.hsms[scene.faulty].counts
+        counts[:] = [(at, None) for at, _ in counts]
+        assert "hsm add" not in scene.run("status orders").out
+
+
+def test_a_replacement_that_counts_on_a_failed_hsm_is_abandoned_for_its_repair():
+    with working(stored, stored) as scene:
+        first, second, third = scene.cluster.hsms
+        scene.change(f"hsm remove {third} --cluster orders")
+        scene.cloud.timeline.sleep(HOUR)
+        join = scene.cluster.join
+
+        def join_while_another_dies(hsm_id):
+            join(hsm_id)
+            scene.cluster.join = join
+            scene.cluster.set_dead(second, is_dead=True)
+
+        scene.cluster.join = join_while_another_dies
+        operator = Operator(scene)
+        assert operator.run(f"hsm replace {first} --cluster orders --update-clients").code != ExitCode.OK
+        scene.cloud.timeline.sleep(40 * MINUTE)
+        operator.follow()
+        assert operator.steps[0].startswith("operation abandon"), operator.transcript
+        assert second not in scene.cluster.hsms, operator.transcript
