@@ -9,6 +9,7 @@ from support.world import CLUSTER, World, three_hsms
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.io.subnets import AwsClusterPlacement
+from hsmctl.cluster.rules.creation_checks import Quota, hsm_quota_check
 
 OTHER_CLUSTER = "cluster-b2b3c4d5e6f"
 
@@ -88,3 +89,8 @@ def test_a_size_that_no_cluster_can_have_is_refused_whatever_the_quota(line):
 def test_an_hsm_that_is_named_by_id_and_address_counts_once():
     hsm = three_hsms().hsms[0]
     assert Region().plan(f"hsm remove {hsm.hsm_id} {hsm.address}").out == Region().plan(f"hsm remove {hsm.hsm_id}").out
+
+
+def test_more_hsms_than_the_quota_are_no_share_of_it():
+    why = hsm_quota_check(32, 1, Quota(value=6, documented=True), "").why
+    assert why.startswith("the region has 32 HSMs, the quota is 6")

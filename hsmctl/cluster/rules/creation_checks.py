@@ -138,11 +138,14 @@ def hsm_quota_check(hsm_count: int, added_hsms: int, quota: Quota, alternative: 
     if alternative:
         fix = alternative + ", or " + fix
     origin = "documented default; Service Quotas could not be read" if quota.documented else "Service Quotas"
+    usage = f"{hsm_count} of {quota.value} HSMs are used"
+    if hsm_count > quota.value:
+        usage = f"the region has {hsm_count} HSMs, the quota is {quota.value}"
     return Precondition(
         what=f"the account's quota allows {pluralize(added_hsms, 'more HSM')}",
         problem="the account's HSM quota is too low",
         holds=hsm_count + added_hsms <= quota.value,
-        why=f"{hsm_count} of {quota.value} HSMs are used, and the plan needs {added_hsms} more ({origin})",
+        why=f"{usage}, and the plan needs {added_hsms} more ({origin})",
         fix=fix,
     )
 
