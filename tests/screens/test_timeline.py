@@ -18,7 +18,7 @@ from hsmctl.change.rules.operation import OperationState, new_operation
 from hsmctl.screens.state.content.events import event_mark, event_title, read_events
 from hsmctl.screens.views.timeline.recent_events import RecentEvents, event_lines, read_recent_actions
 from hsmctl.screens.views.timeline.screen import parse_time
-from hsmctl.status.rules.event_actions import join_into_actions
+from hsmctl.status.rules.event_actions import KEY_GENERATED, join_into_actions
 from hsmctl.status.rules.event_groups import EventGroup
 from hsmctl.status.rules.timeline import EventSource, Importance, audit_log_events, convert_trail_event
 
@@ -275,3 +275,17 @@ def test_a_group_names_all_its_actors_or_none(users, shown):
     group = EventGroup(tuple(replace(generated, who=user) for user in users))
     (line,) = event_lines(RecentEvents(CLUSTER, [group], [], NOW), (), Size(80, 9))
     assert "".join(text for text, _ in line).partition("24 h)")[2].strip() == shown
+
+
+@pytest.mark.parametrize(("entry_count", "action_count"), [(2, 2), (3, 5)])
+def test_keys_that_were_generated_in_a_row_are_listed_once_unless_somebody_else_made_one(entry_count, action_count):
+    entries = [replace(logged(n, "CN_GENERATE_KEY", seconds=n), handles=(n + 7,)) for n in range(entry_count)]
+    logged_events = list(audit_log_events(HSMS[0], entries, NOW))
+    records = [replace(each, source=EventSource.JOURNAL, what=KEY_GENERATED) for each in logged_events[:2]]
+    assert len(join_into_actions([*logged_events, *records], (), NOW)) == action_count
+
+
+def test_the_copies_of_both_halves_belong_to_a_new_key_pair():
+    entries = [replace(logged(0, "CN_GENERATE_KEY_PAIR"), handles=(7, 8))]
+    entries += [replace(logged(n, "CN_EXTRACT_MASKED_OBJECT_USER", seconds=n), handles=(n + 6,)) for n in (1, 2)]
+    assert len(join_into_actions(list(audit_log_events(HSMS[0], entries, NOW)), (), NOW)) == 1

@@ -135,6 +135,8 @@ def _with_follow_ups(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
             continue
         if not event.failed:
             newest_positions[event.what, event.subject] = len(causes)
+            if event.what == "CN_GENERATE_KEY_PAIR":  # each half is copied by itself
+                newest_positions[event.what, event.other_half] = len(causes)
         causes.append(event)
     for position, parts in follow_ups.items():
         cause = causes[position]
@@ -158,17 +160,26 @@ def _cause_kinds(event: TimelineEvent) -> list[tuple[str, str]]:
 
 
 def _with_labelled_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:
-    """Join the journal's record of a new key with the audit log's entry, unless other keys were made at that time."""
-    for record in [event for event in events if event.what == KEY_GENERATED]:
+    """Join the journal's records of new keys with the audit log's entries, in order, if they are equally many.
+
+    Otherwise somebody else has made a key at that time too, and no label can be assigned.
+    """
+    bursts: list[list[TimelineEvent]] = []
+    for record in (event for event in events if event.what == KEY_GENERATED):
+        if bursts and record.at - bursts[-1][-1].at <= 2 * SAME_EVENT_SPAN:
+            bursts[-1].append(record)
+        else:
+            bursts.append([record])
+    new_keys = [event for event in events if event.what in _NEW_KEY and not event.failed]
+    pairs: list[tuple[TimelineEvent, TimelineEvent]] = []
+    for records in bursts:
         entries = [
-            event
-            for event in events
-            if event.what in _NEW_KEY and not event.failed and abs(event.at - record.at) <= SAME_EVENT_SPAN
+            entry for entry in new_keys if any(abs(entry.at - record.at) <= SAME_EVENT_SPAN for record in records)
         ]
-        if len(entries) == 1:
-            events = [event for event in events if event is not record and event is not entries[0]]
-            events.append(with_parts(record, (record, *entries)))
-    return events
+        if len(entries) == len(records):
+            pairs += zip(records, entries, strict=True)
+    joined = {id(event) for pair in pairs for event in pair}
+    return [*(event for event in events if id(event) not in joined), *(with_parts(pair[0], pair) for pair in pairs)]
 
 
 def _with_deleted_keys(events: list[TimelineEvent]) -> list[TimelineEvent]:

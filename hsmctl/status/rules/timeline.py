@@ -118,6 +118,8 @@ class TimelineEvent:
     """What happened, outcome first and without API names and opcodes; empty if `says` is already so."""
     subject: str = ""
     """The key or user that an entry of an audit log is about."""
+    other_half: str = ""
+    """If the entry is about a key pair: the handle of the key that is not its `subject`."""
     is_about_key: bool = False
     key_label: str = ""
     """The label of that key, if a listing has shown it."""
@@ -368,6 +370,7 @@ def _convert_entry(hsm_id: str, entry: AuditEntry, *, is_about_session_key: bool
         reference=f"{hsm_id}#{entry.sequence}",
         title=entry_title(entry),
         subject=entry_subject(entry),
+        other_half=f"{entry.handles[1]:#x}" if len(entry.handles) > 1 else "",
         is_about_key=bool(entry.handles),
         is_who_inferred=entry.is_actor_inferred,
     )
