@@ -11,6 +11,7 @@ from support.world import HSMS, lab_context
 from support.world_faults import FAULTS, healthy
 from textual.geometry import Size
 
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.probe import ProbeAnswer
 from hsmctl.net.explain import explain, load
 from hsmctl.screens.state.content.reachability import Reachability
@@ -78,7 +79,8 @@ async def test_a_dead_vpn_has_a_next_step_and_only_the_lab_needs_its_environment
     context = world.context
     if is_lab:
         context = replace(lab_context(), clients=context.clients)
-    async with opened(world, context) as stage:
+    size = (80, 26) if is_lab else (80, 24)  # the lab's command is longer
+    async with opened(world, context, size) as stage:
         await stage.press("n")
         await stage.sees("Look   aws ec2 describe-vpn-connections", "f Next step", "ask the network's owner")
         assert "fix" not in stage.text.lower()
@@ -138,3 +140,22 @@ async def test_an_enlarged_cause_outlasts_a_new_reading():
         await stage.press("r")
         await stage.settle()
         assert "Copy all 3 commands" in stage.text
+
+
+@pytest.mark.parametrize("fault", ["net-route", "net-acl", "net-group", "net-tunnels", "net-bgp", "net-propagation"])
+async def test_the_blocked_hop_is_on_a_small_screen(fault):
+    world = healthy()
+    FAULTS[fault](world)
+    async with opened(world, replace(lab_context(), clients=world.context.clients)) as stage:
+        await stage.press("n")
+        await stage.sees("Cause  ", "Path app1")
+        assert "×" in stage.text.partition("Path app1")[2]
+
+
+async def test_the_labs_own_machine_is_no_unchecked_client():
+    world = healthy()
+    clients = (*world.context.clients, ClientEntry(name="local"))
+    async with opened(world, replace(lab_context(), clients=clients), (120, 40)) as stage:
+        await stage.press("n")
+        await stage.sees("Path app1")
+        assert "Did not check" not in stage.text

@@ -31,8 +31,8 @@ Block = list[Spans]
 def cause_lines(reachability: Reachability, pair: PairResult, room: Size, *, with_notes: bool = True) -> list[Spans]:
     """Return the causes of a path's problem with their fixes, the result of its test, and notes.
 
-    A cause is shown with its whole command or not at all, and the first one always. Notes and blank lines get the room
-    that is left.
+    A cause is shown with its whole command or not at all. If not even the first fits, it is shown with the key for its
+    command. Notes and blank lines get the room that is left.
     """
     width = room.width
     causes = reachability.causes(pair)
@@ -44,6 +44,8 @@ def cause_lines(reachability: Reachability, pair: PairResult, room: Size, *, wit
         shown_count -= 1
         closing = _closing_block(reachability, pair, shown_count, width)
     blocks = [block for block in (*opening, *fixes[:shown_count], closing) if block]
+    if causes and _height(blocks) > room.height:
+        blocks = [block for block in (*opening, _short_block(reachability, pair, causes, width)) if block]
     for block in _further_blocks(reachability, pair, width, with_notes=with_notes):
         if block and (not blocks or _height([*blocks, block]) <= room.height):
             blocks.append(block)
@@ -115,6 +117,21 @@ def _cause_block(reachability: Reachability, pair: PairResult, finding: NetFindi
         *_fix_lines(label, own_command or finding.fix, width),
         *_labelled_lines("", _why_no_fix(finding), TextRole.MUTED, width),
     ]
+
+
+def _short_block(reachability: Reachability, pair: PairResult, causes: Sequence[NetFinding], width: int) -> Block:
+    """Return the first cause with the keys that show its fix and the other causes."""
+    command_count = len(reachability.to_copy(pair))
+    keys = keycap("f", "Next step")
+    if command_count > 1:
+        keys = keycap("f", f"Show and copy all {command_count} commands")
+    elif command_count:
+        keys = keycap("f", "Show and copy the command")
+    keys += keycap("d", f"All {len(causes)} causes" if len(causes) > 1 else "Details")
+    cause = _labelled_lines("Cause", _sentence(causes[0]), TextRole.STRONG, width)
+    who_repairs = _why_no_fix(causes[0]).removeprefix(_ONLY_LOOKS).strip()
+    why_no_fix = _labelled_lines("", who_repairs, TextRole.MUTED, width)
+    return [*cause, *why_no_fix, ((" " * _MARGIN, TextRole.PLAIN), *keys)]
 
 
 def _why_no_fix(finding: NetFinding) -> str:

@@ -32,7 +32,7 @@ _FRAME = Size(3, 2)
 _LEAST_TABLE_HEIGHT = 3
 """A table with fewer lines is left out: they hold its heading, its worst row, and the count of the others."""
 _ROOMY_HEIGHT = 20
-"""From this height on, the links are shown, and the path stays however many fixes there are."""
+"""From this height on, the links are shown."""
 _MAX_LINKS = 6
 """The most rows in the Links panel. The details window lists all links."""
 
@@ -160,8 +160,8 @@ class PathPanels(Area):
 def _heights(selection: Selection, room: Size) -> tuple[int, int, int, int]:
     """Return the heights of the panels for the cause, the path, the links and the tests; 0 leaves one out.
 
-    The causes and fixes are served first. They leave room for the failed hop, unless a small screen can show them all
-    without it. Then come the links if the screen is large, the path, the notes beside the causes, and the tests.
+    The causes and fixes are served first. They leave room for the failed hop.
+    Then come the links if the screen is large, the path, the notes beside the causes, and the tests.
     """
     pair = selection.pair
 
@@ -178,9 +178,7 @@ def _heights(selection: Selection, room: Size) -> tuple[int, int, int, int]:
 
     is_roomy = room.height >= _ROOMY_HEIGHT
     available = room.height - _LEAST_TABLE_HEIGHT - _FRAME.height
-    if not is_roomy and essential_lines(ALL_LINES) <= inside(room.height).height:
-        available = room.height
-    cause = framed(essential_lines(available), room.height)
+    cause = framed(essential_lines(available), available)
     links = 0
     if is_roomy:
         link_count = min(_MAX_LINKS + 1, len(selection.link_lines(inside(available))))

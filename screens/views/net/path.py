@@ -122,7 +122,8 @@ def path_lines(reachability: Reachability, pair: PairResult, room: Size) -> list
     if room.width < 96:
         table = [cells[1:] for cells in table]
     full_widths = [max(sum(len(text) for text, _ in cell) for cell in column) for column in zip(*table, strict=True)]
-    widths = share_room([min(12, width) for width in full_widths], full_widths, room.width - 2 * len(full_widths))
+    least_widths = [min(12, width) for width in full_widths[:-2]] + [min(26, width) for width in full_widths[-2:]]
+    widths = share_room(least_widths, full_widths, room.width - 2 * len(full_widths))
     gap = " " * max(2, min(8, (room.width - sum(widths)) // len(widths))), TextRole.PLAIN
     lines: list[Spans] = []
     for cells in table:

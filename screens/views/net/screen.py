@@ -28,6 +28,7 @@ from hsmctl.base.errors import HsmctlError, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fix import NO_FIX, Fix
 from hsmctl.base.marks import Mark, Tone
+from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.base.text_format import join_first_names, list_names, shorten
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.net.host_probes import HostProbes
@@ -260,9 +261,15 @@ class NetScreen(ClusterBaseScreen):
         return self._reachability.to_copy(pair) if pair else ()
 
     @property
+    def _network_clients(self) -> list[ClientEntry]:
+        """The clients that have a path. The lab's entry for this machine has none in the emulated network."""
+        entries = self.session.connection.context_of(self.cluster).clients
+        return [entry for entry in entries if entry.host or entry.source or not self.session.conveniences.one_machine]
+
+    @property
     def _unchecked_clients(self) -> str:
         """Return a sentence about the clients that the matrix cannot show; empty if there are none."""
-        names = [entry.name for entry in self.session.connection.context_of(self.cluster).clients if not entry.source]
+        names = [entry.name for entry in self._network_clients if not entry.source]
         return f"Did not check {join_first_names(names, 2)}: the setting source is missing." if names else ""
 
     @property
@@ -457,7 +464,7 @@ class NetScreen(ClusterBaseScreen):
         """Probe in the background, show results as they arrive, and return them."""
         connection = self.session.connection
         cluster = self.cluster
-        entries = connection.context_of(cluster).clients
+        entries = self._network_clients
         clients = [entry.name for entry in entries if entry.has_login]
         if untested := [entry.name for entry in entries if not entry.has_login]:
             self.warn(f"Did not test {list_names(untested)}, where hsmctl has no login.")
