@@ -12,6 +12,7 @@ from threading import Event
 import pytest
 from support.screens.stage import NEVER, opened, staged
 from support.world import CLUSTER, HSMS, FakeToken, FakeTokens, World, aes, hsm, seed_keys, three_hsms
+from support.world_faults import FAULTS, healthy
 
 from hsmctl.base.errors import Unreachable
 from hsmctl.token.login import Login
@@ -216,3 +217,24 @@ class SlowTokens(FakeTokens):
             self._answer.wait(10)
         with super().open(replica, login, deadline) as token:
             yield token
+
+
+@pytest.mark.parametrize("size", [(80, 24), (120, 40)])
+async def test_a_long_result_is_wrapped_and_not_cut(size) -> None:
+    world = healthy()
+    FAULTS["client-stale"](world)
+    async with opened(world, world.context, size) as stage:
+        await stage.press("s", "c")
+        await stage.settle()
+        (row,) = (row for row in stage.app.current_screen.table.rows.items if row.name == "Connection: app1")
+        lines = stage.text.splitlines()
+        first = next(number for number, line in enumerate(lines) if row.name in line)
+        shown = " ".join(line.split("│")[1] for line in lines[first : first + 4] if "│" in line)
+        assert row.result in " ".join(shown.split())
+
+
+async def test_the_ways_to_check_are_words() -> None:
+    async with opened(size=(120, 40)) as stage:
+        await stage.press("s")
+        await stage.sees("Ways to check", "Read each lab node")
+        assert "--via" not in stage.text

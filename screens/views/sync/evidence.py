@@ -96,17 +96,17 @@ def name_lines(title: str, names: Sequence[str], room: Size) -> list[Spans]:
 
 
 def option_lines(options: Sequence[tuple[str, str]], room: Size) -> list[Spans]:
-    """Return the other ways to check. Each option is a UI command and its description.
+    """Return the other ways to check. Each option is a title and a description.
 
-    The description goes below the command, with blank lines between the options if there is room. If the pane is too
+    The description goes below the title, with blank lines between the options if there is room. If the pane is too
     low for that, each option gets one line.
     """
     blocks = [
-        [(SPACE, (line, TextRole.ACCENT)), *wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), room.width)]
-        for line, says in options
+        [(SPACE, (title, TextRole.STRONG)), *wrap_spans((("   ", TextRole.PLAIN), (says, TextRole.MUTED)), room.width)]
+        for title, says in options
     ]
     if sum(map(len, blocks)) > room.height:
-        return [(SPACE, (f"{line:<24}", TextRole.ACCENT), (says, TextRole.MUTED)) for line, says in options]
+        return [(SPACE, (f"{title:<20}", TextRole.STRONG), (says, TextRole.MUTED)) for title, says in options]
     room_for_blank_lines = sum(map(len, blocks)) + len(blocks) <= room.height + 1
     if room_for_blank_lines:
         return [line for block in blocks for line in (*block, ())]

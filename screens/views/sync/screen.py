@@ -67,6 +67,7 @@ from hsmctl.screens.widgets.panel import Area, Panel
 from hsmctl.screens.widgets.repair_text import finished_repair_lines, repair_lines
 from hsmctl.screens.widgets.table import Table
 from hsmctl.screens.widgets.tinted import TintedDetail
+from hsmctl.screens.widgets.wrapped_table import WrappedTable
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
 from hsmctl.sync.rules.advice.next_steps import with_next_steps
@@ -141,8 +142,6 @@ class SyncScreen(ClusterOrTokenScreen):
         self._rows_made_from: tuple[object, ...] = ()
         """What the rows were made from."""
         self._counts: Sequence[HsmCounts] = ()
-        self._list_height = 0
-        """The lines that the table needs, with its heading."""
         self._heights_in_repair: dict[Size, int] = {}
         """The lines above a repair, by terminal size. One is for the HSM that will join, so that the steps stay put."""
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
@@ -152,7 +151,7 @@ class SyncScreen(ClusterOrTokenScreen):
         self._hsms_panel = Panel("Per HSM", self._hsms, id="counts")
         self._steps_panel = Panel("Next steps", self._steps, id="steps")
         self._top = Area(id="compared", classes="row")
-        self.rows: Table[Any] = Table((), _identity, id="matrix")
+        self.rows: WrappedTable[Any] = WrappedTable((), _identity, id="matrix")
         super().__init__(session, subject, self.rows)
         self.detail = TintedDetail(id="detail")
         self._evidence_panel = Panel("Evidence", self.detail, id="evidence")
@@ -430,6 +429,7 @@ class SyncScreen(ClusterOrTokenScreen):
     def on_resize(self) -> None:
         """Fit the list to the new size."""
         self._rebuild_table()
+        self.call_after_refresh(self._fit_top)  # the list's new width decides how its results wrap
 
     def _stored_findings(self) -> tuple[SyncFinding, ...]:
         """Return what earlier checks and the status found; it is shown until the cluster is checked here.
@@ -464,14 +464,12 @@ class SyncScreen(ClusterOrTokenScreen):
             if self.has_class("-repair", "-short"):
                 columns = tuple(column._replace(heading=column.heading[-1:]) for column in columns)
             self.rows.show(sync_matrix.matrix_rows(check, unfolded=unfolded), columns)
-            self._list_height = self.rows.counts[1] + max(len(column.heading) for column in columns)
         else:
             if check.coverage:
                 rows = tuple(sync_coverage.compared_rows(check.coverage, unfolded=unfolded))
             else:
                 rows = tuple(map(sync_coverage.finding_row, self._stored_findings()))
             self.rows.show(rows, sync_coverage.COLUMNS)
-            self._list_height = 1 + self.rows.counts[1]
         self._fit_top()
 
     def _fit_top(self) -> None:
@@ -479,7 +477,7 @@ class SyncScreen(ClusterOrTokenScreen):
         size = self.app.size
         half_height = size.height // 2 - 4
         list_limit = size.height // 4 - 1
-        if self._unfolded or self._searching or size.height >= 50:
+        if self._unfolded or self._searching or size.height >= 50 or self.rows.has_wrapped_rows:
             list_limit = half_height
         hsms_width = size.width * 11 // 20
         if len(self._counts) > MOST_IN_ONE_LIST:
@@ -493,7 +491,7 @@ class SyncScreen(ClusterOrTokenScreen):
                 self._heights_in_repair[size] = max(6, hsms_height + 1)
             height = self._heights_in_repair[size]
         else:
-            height = max(2, hsms_height, min(self._list_height, list_limit))
+            height = max(2, hsms_height, min(self.rows.full_height, list_limit))
         self._top.styles.height = height + 2
 
     def _verdict(self, room: Size) -> list[Spans]:
@@ -525,7 +523,9 @@ class SyncScreen(ClusterOrTokenScreen):
             note = f"checked {age(now, check.at)} ago"
         else:
             note = ""
-        lines = verdict_lines(mark, word, self.runnable(sentence), room.width, note, most=2)
+        lines = verdict_lines(
+            mark, word, self.runnable(sentence), room.width, note, most=2 if self.has_class("-repair") else None
+        )
         if check.not_read:
             why = "Single HSMs were not read, so this is the whole cluster's evidence. " + error_text(check.not_read)
             lines += note_lines(sign(Mark.ATTENTION), self.runnable(why), room.width)
@@ -536,7 +536,7 @@ class SyncScreen(ClusterOrTokenScreen):
             lines += note_lines(sign(Mark.UNREADABLE), f"Cannot tell whether it is on hold: {error}", room.width)
         if scope := check_scope(check):
             if check.replicas and self.cluster and self.session.is_checked_by_coverage(self.cluster):
-                scope += " :check --via login asks the whole cluster."
+                scope += " c asks the whole cluster."
             lines += wrap_spans((SPACE, (scope, TextRole.MUTED)), room.width, 1 if self.has_class("-repair") else None)
         return lines
 
@@ -642,6 +642,7 @@ class SyncScreen(ClusterOrTokenScreen):
             self._steps.draw(partial(finished_repair_lines, finished))
         else:
             self._steps_panel.entitle("Ways to check")
+            self._steps_panel.note("to choose, type :check and a space")
             self._steps.draw(partial(sync_evidence.option_lines, self._ways_to_check()))
 
     def _with_hsms(self, steps: Sequence[Spans], room: Size) -> Sequence[Spans]:
@@ -654,7 +655,7 @@ class SyncScreen(ClusterOrTokenScreen):
         return [*steps, *gap, *hsms]
 
     def _ways_to_check(self) -> Sequence[tuple[str, str]]:
-        """Return the `:check` commands that are possible here, each with its description.
+        """Return the kinds of check that are possible here, each with its description.
 
         `hsms_are_tokens` is true only in the lab, where each HSM can be opened directly. `is_checked_by_coverage` says
         that a plain check relies on what the cluster reports about itself.
@@ -664,12 +665,12 @@ class SyncScreen(ClusterOrTokenScreen):
         by_coverage = self.cluster is not None and self.session.is_checked_by_coverage(self.cluster)
         has_tokens = bool(self.session.tokens) and CHECK.can_run_on(self)
         ways = (
-            (":check --via login", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
-            (":check --via each-hsm", "Key matrix through a client host; experimental.", by_coverage),
-            (":check --via lab-node", "Key matrix, which only the lab can read directly.", lab),
-            (":check --deep", "Verifies each key by using it once.", lab or has_tokens),
+            ("Log in", "Asks the cluster, as a crypto user. Uses no key.", by_coverage),
+            ("Read each HSM", "Key matrix through a client host; experimental.", by_coverage),
+            ("Read each lab node", "Key matrix, which only the lab can read directly.", lab),
+            ("Check deeply", "Verifies each key by using it once.", lab or has_tokens),
         )
-        return [(line, says) for line, says, possible in ways if possible]
+        return [(title, says) for title, says, possible in ways if possible]
 
     def _count_report(self) -> CoverageReport | None:
         """Return the report with CloudWatch's counts: that of the check, or else that of the status."""
