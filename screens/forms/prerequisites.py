@@ -22,7 +22,11 @@ def restore_test(situation: FormSituation) -> Layout:
 
 def sign_manifest(situation: FormSituation) -> Layout:
     """Say how to get the key that signs."""
-    note = f"You need an RSA-{BITS} key of your own. To create one, run in a shell: openssl genrsa -out FILE {BITS}"
+    token = situation.cluster.cluster_id if situation.cluster else "CLUSTER_ID"
+    note = (
+        f"You need an RSA-{BITS} key. If you have no PEM file, create a key with + in Keys, and name it here as "
+        f"pkcs11:token={token};object=LABEL"
+    )
     return _with_note(situation, note)
 
 

@@ -51,6 +51,7 @@ from hsmctl.screens.widgets.table import Table
 if TYPE_CHECKING:
     from hsmctl.app.form_fields import FieldValues, Form
     from hsmctl.aws.cluster import Cluster
+    from hsmctl.screens.frame.fix import FixAction
     from hsmctl.screens.frame.own_data import OwnData
     from hsmctl.screens.state.facts.sync_check import CheckOptions
     from hsmctl.status.rules.problem import Problem
@@ -64,6 +65,11 @@ def token_values(form: Form, name: str) -> dict[str, Sequence[str]]:
     if form.path[0] not in ("key", "token"):
         return {}
     return {field: (name,) for field in ("on", "replica", "source") if form.field(field)}
+
+
+def _is_waiting(problem: Problem) -> bool:
+    """Return whether a problem's next step is only to wait."""
+    return bool(problem.mark is Mark.PENDING or problem.remedy.steps) and not problem.next_step.command
 
 
 class BaseScreen(DataScreen):
@@ -309,17 +315,41 @@ class BaseScreen(DataScreen):
         """Open the menu of the screens that have no tab."""
         self.menu.open_other_screens()
 
-    async def action_fix(self) -> None:
-        """Handle the key `f`: open the next step for the selected problem, or else for the worst one."""
-        from hsmctl.screens.frame.fix import fix_action, open_fix, problem_action, step_action
+    @property
+    def _selected_action(self) -> FixAction | None:
+        """What `f` does for the selection, if its next step has a command."""
+        from hsmctl.screens.frame.fix import fix_action, problem_action
 
         problem = self.problem
+        fix = self.selected_fix
         action = None
-        if problem and self.selected_fix == problem.next_step:  # the problem's line labels the key by this
+        if problem and fix == problem.next_step:  # the problem's line labels the key by this
             action = problem_action(problem)
-        if action := action or fix_action(self.selected_fix):
+        return action or fix_action(fix)
+
+    @property
+    def fix_label(self) -> str:
+        """What the key `f` will do for the selection, in the order in which `action_fix` decides."""
+        if action := self._selected_action:
+            return action.title
+        problem = self.problem
+        if problem and screen_of_problem(problem) != self.noun and not _is_waiting(problem):
+            return "Show the problem"
+        return "Show the step" if problem or self.selected_fix else ""
+
+    @on(Table.Moved)
+    def _name_keys_of_selection(self) -> None:
+        if self.on_top:
+            self._bars.update_key_line()
+
+    async def action_fix(self) -> None:
+        """Handle the key `f`: open the next step for the selected problem, or else for the worst one."""
+        from hsmctl.screens.frame.fix import open_fix, step_action
+
+        problem = self.problem
+        if action := self._selected_action:
             await open_fix(self, self.runner, action)
-        elif problem and (problem.mark is Mark.PENDING or problem.remedy.steps) and not problem.next_step.command:
+        elif problem and _is_waiting(problem):
             self.notify(problem.next_step.says or "There is nothing to do but wait", markup=False)
         elif problem and screen_of_problem(problem) != self.noun:
             self.navigation.open_problem(problem)

@@ -226,6 +226,11 @@ class DataScreen(Screen[None]):
             return self.problem.next_step
         return NO_FIX
 
+    @property
+    def fix_label(self) -> str:
+        """What the key `f` will do for the selection; empty if there is nothing to name."""
+        return ""
+
     def cluster_problems(self) -> Sequence[Problem]:
         """Return the problems of the screen's cluster, and those that belong to none; worst first."""
         cluster = self.chosen_cluster

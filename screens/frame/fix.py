@@ -25,6 +25,7 @@ from hsmctl.screens.state.facts.stopped_lab import LAB_STOPPED, start_lab
 from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.setting_advice import SET, adds_client_host
+from hsmctl.screens.state.words.short_names import cluster_name
 from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.glyph import Spans, TextRole
 from hsmctl.screens.widgets.window import StepWindow, TextWindow
@@ -260,6 +261,7 @@ def _run_suggested_check(screen: DataScreen, cluster: Cluster, arguments: str) -
     except HsmctlError as error:
         screen.warn(error_text(error))
         return
+    screen.notify(f"Checking {cluster_name(cluster)} now; Sync shows the result", markup=False, timeout=3)
     screen.hsmctl_app.check(cluster, replace(options, once=True), may_prompt=True)
 
 

@@ -23,6 +23,7 @@ from hsmctl.screens.state.commands.command_list import (
     CHECK,
     CLUSTER,
     DISARM,
+    FIX,
     FLEET,
     HALT,
     HELP,
@@ -38,6 +39,7 @@ from hsmctl.screens.state.facts.fleet_state import KnownProblems
 from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.screens.state.words.problem_count import problem_count
 from hsmctl.screens.state.words.short_names import cluster_name
+from hsmctl.screens.widgets.column import cut_text
 from hsmctl.screens.widgets.glyph import SPACE, Spans, TextRole, role, sign
 from hsmctl.screens.widgets.header import Header, KeyLine, Part
 
@@ -47,6 +49,8 @@ if TYPE_CHECKING:
 
 _WIDE_HEADER_WIDTH = 100
 """Width from which region and account are shown."""
+_LONGEST_FIX_LABEL = 30
+"""The width with which `f` still fits into the key line at 80 columns."""
 _ALWAYS_SHOWN = (ACTIONS, LINE, HELP)
 """The end of every key line."""
 
@@ -81,15 +85,20 @@ class ScreenBars:
         self._header.show(tuple(_breadcrumb_parts(screen, roomy=roomy)), tuple(_status_parts(screen, roomy=roomy)))
         if self._tabs:
             self._tabs.mark(_tab_marks(screen))
+        self.update_key_line()
+        self._update_strip()
+
+    def update_key_line(self) -> None:
+        """Show the keys that can be used now."""
+        screen = self._screen
         usable = [
-            command
+            _with_fix_label(screen) if command == FIX else command
             for command in screen.current_commands
             if command.can_run_on(screen) and command not in _ALWAYS_SHOWN
         ]
         if any(run.running for run in screen.hsmctl_app.sessions.fleet.runs):
             usable.insert(0, HALT)
         self.key_line.show([(self._menu.shortcut(command), command) for command in (*usable, *_ALWAYS_SHOWN)])
-        self._update_strip()
 
     def _update_strip(self) -> None:
         """Show running operations and stopped checks above the key line; the widget exists only while there are any."""
@@ -126,6 +135,14 @@ class ScreenBars:
             key = f":{CHECK.name} {cluster.cluster_id}"
         text = f" {subject} stopped because {why}. "
         return sign(Mark.ATTENTION), (text, TextRole.PLAIN), (key, TextRole.KEY), (" checks now.", TextRole.PLAIN)
+
+
+def _with_fix_label(screen: DataScreen) -> UiCommand:
+    """Return the command of the key `f`, labelled with what it will do."""
+    label = screen.fix_label
+    if len(label) > _LONGEST_FIX_LABEL:
+        label = cut_text(label, _LONGEST_FIX_LABEL)
+    return FIX._replace(label=label)
 
 
 def _tabs_of(screen: DataScreen) -> Sequence[UiCommand]:

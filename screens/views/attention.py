@@ -96,7 +96,8 @@ class AttentionScreen(OverallScreen):
         problem = self.problems.current
         if problem is None:
             return []
-        lines = problem_lines((problem,), room.width)
+        action = self._selected_action
+        lines = problem_lines((problem,), room.width, with_command=not (action and action.line))
         if not (problem.remedy.repair and problem.remedy.repair.progress):
             lines += [(), problem_keys(problem, 0)]
         if problem.cluster and problem.hsms:

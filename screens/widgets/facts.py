@@ -144,8 +144,11 @@ def error_lines(error: HsmctlError, width: int, runnable: Callable[[str], str]) 
     ]
 
 
-def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
-    """Return the lines that show each problem in full, with its next step."""
+def problem_lines(problems: Iterable[Problem], width: int, *, with_command: bool = True) -> list[Spans]:
+    """Return the lines that show each problem in full, with its next step.
+
+    Without `with_command`, the step has only its words, because a key beside it runs the command.
+    """
     lines: list[Spans] = []
     for problem in problems:
         lines += note_lines(sign(problem.mark), problem.says, width)
@@ -157,7 +160,8 @@ def problem_lines(problems: Iterable[Problem], width: int) -> list[Spans]:
         if problem.remedy.repair and problem.remedy.repair.progress:
             lines += [(), *repair_lines(problem.remedy.repair, Size(width - 1, 0))]
         else:
-            lines += wrap_spans((("   next  ", TextRole.MUTED), (next_step_text(problem), TextRole.ACCENT)), width - 1)
+            if step := next_step_text(problem) if with_command else problem.next_step.says:
+                lines += wrap_spans((("   next  ", TextRole.MUTED), (step, TextRole.ACCENT)), width - 1)
             alternatives = problem.remedy.repair.alternatives if problem.remedy.repair else ()
             for dismissal in filter(is_dismissal, alternatives):
                 lines += muted_lines(alternative_text(dismissal), width - 1, 3)

@@ -13,7 +13,7 @@ from support.world import CLUSTER, HSMS
 from support.world_faults import FAULTS, healthy
 
 from hsmctl.app import forms
-from hsmctl.base.command import AwsCommand, LiteralAwsCommand, join_text
+from hsmctl.base.command import AwsCommand, Command, LiteralAwsCommand, join_text
 from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ADD_CLIENT
 from hsmctl.screens.frame.command_form import typed_values
@@ -188,3 +188,22 @@ async def _check_fix(stage, advice, performed) -> None:
         assert not re.search(r"^:|\b(aws|hsmctl) (?!help)[a-z].* --", advice)
     if app.screen is not screen:
         await stage.press("escape")
+
+
+async def test_the_footer_names_what_f_does_for_the_selected_problem():
+    world = healthy()
+    FAULTS["net-tunnels"](world)
+    async with opened(world, world.context) as stage:
+        await stage.press("exclamation_mark")
+        await stage.sees_line("f Show the blocked hop", "? Help")
+        assert "hsmctl net explain" not in stage.text
+        await stage.press("f")
+        await stage.shows("net")
+
+
+async def test_a_check_that_f_starts_is_announced():
+    async with opened() as stage:
+        await stage.press("1")
+        screen = stage.app.current_screen
+        await open_fix(screen, screen.runner, fix_action(Fix(command=Command("sync check", cluster=CLUSTER))))
+        await stage.sees("Checking lab now; Sync shows the result")

@@ -378,6 +378,19 @@ class KeyScreen(ClusterOrTokenScreen):
         return missing_host_fix(self) or super().selected_fix
 
     @property
+    def fix_label(self) -> str:
+        """What `f` will do for the selected key."""
+        row = self.keys_table.current
+        if self.problem or row is None:
+            return super().fix_label
+        if row.sync.differs:
+            return "Open Sync"
+        if row.violations:
+            title, _ = lint_fix(row.violations[0])
+            return title or "Show the advice"
+        return super().fix_label
+
+    @property
     def selected_id(self) -> str | None:
         """Return the label of the selected key."""
         row = self.keys_table.current
