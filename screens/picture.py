@@ -61,17 +61,17 @@ async def draw_screen(app: HsmctlApp, line: str, size: tuple[int, int], keys: Se
                 app.key_queue.skipped_form = False
                 if not (isinstance(app.screen, ConfirmWindow) and app.screen.unfilled_fields()):
                     continue
-            _lead_text_to_waiver(app, key)
+            await _lead_text_to_waiver(app, key)
             await pilot.press(key)
             await _wait_for_data(app, pilot)
         return svg(app, f"hsmctl {line}")
 
 
-def _lead_text_to_waiver(app: HsmctlApp, key: str) -> None:
+async def _lead_text_to_waiver(app: HsmctlApp, key: str) -> None:
     """Let a key list type a waiver's reason at once, as in releases whose plans began with the cursor there."""
     window = app.screen
     if len(key) == 1 and isinstance(window, ConfirmWindow) and window.focused is None and window.plan.unmet:
-        window.set_focus(next(iter(window.unfilled_fields()), None))
+        await window.begin_waiving()
 
 
 def _is_key(key: str) -> bool:

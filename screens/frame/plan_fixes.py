@@ -64,4 +64,5 @@ def _runnable_fix(suggested: Command | None, screen: DataScreen, verb: str) -> P
         return None
     if not command.form and command is not RESUME:  # it would leave the plan for another screen
         return None
-    return PlanFix(command_title(suggested), command, arguments)
+    title = "Check the keys" if suggested.verb == "sync check" else command_title(suggested)  # r is "check again"
+    return PlanFix(title, command, arguments, suggested)

@@ -1,11 +1,12 @@
 """The window that shows a plan and asks for confirmation.
 
 It receives a `PlanOffer` (the plan, the passwords to ask for and the fixes of failed checks) and is dismissed with the
-plan to run. Failed checks come first, then the steps and their effects. The cost, the irreversible steps and what the
-operator must compare always stay visible. A long `cluster up` is shown as *phases*, which are groups of steps.
+plan to run. The cost, the irreversible steps and what the operator must compare always stay visible. A long
+`cluster up` is shown as *phases*, which are groups of steps.
 
-An irreversible plan needs the last characters of an id (`CONFIRMED_BY` is their number). A failed check is either
-*waived* with a reason, which the journal records, or must be fixed first.
+An irreversible plan needs the last characters of an id (`CONFIRMED_BY` is their number). A plan with a failed check
+opens as a *refusal*: one check with its fix, and no field. If the operator chooses to *waive* the checks, the window
+shows them all, the plan, and a field for each reason, which the journal records.
 
 The first required field has the focus, and Enter applies the plan or says why it cannot. Typed text survives a refused
 password and a changed plan.
@@ -16,7 +17,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
 from typing import TYPE_CHECKING, ClassVar
@@ -30,9 +31,11 @@ from textual.message import Message
 from textual.widget import Widget
 from textual.widgets import Button, Collapsible, Input, Static
 
+from hsmctl.base.command import commands_in
 from hsmctl.base.errors import HsmctlError, LoginBlocked, PinRefused, Unreachable
 from hsmctl.base.marks import Mark
 from hsmctl.base.secret import Secret
+from hsmctl.base.settings import ContextKind
 from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.plan import CONFIRMED_BY, Effect, Plan, Precondition, confirms
@@ -45,12 +48,15 @@ from hsmctl.screens.state.words.capitals import capital
 from hsmctl.screens.state.words.hints import error_text
 from hsmctl.screens.state.words.plan_wording import CLIENTS_BOX, PlanWording, waiver_words
 from hsmctl.screens.widgets import plan_text
+from hsmctl.screens.widgets.clipboard import copy_text
 from hsmctl.screens.widgets.column import wrap_spans
 from hsmctl.screens.widgets.detail import Detail
 from hsmctl.screens.widgets.field_controls import Check
-from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, keycap, sign
+from hsmctl.screens.widgets.glyph import ROLES, Spans, TextRole, content, sign
 from hsmctl.screens.widgets.key_queue import key_queue_of
 from hsmctl.screens.widgets.password_fields import PasswordFields
+from hsmctl.screens.widgets.refusal import Refusal
+from hsmctl.screens.widgets.tab_order import is_details, tab_hint, tab_target
 from hsmctl.screens.widgets.theme import WINDOW_CSS
 from hsmctl.screens.widgets.window import SHORT, Frame, Window, button_row
 
@@ -114,17 +120,6 @@ class PlanActions:
     """Asks for the values of these `config set` commands, and returns whether any were saved."""
 
 
-class FailedCheck(Detail):
-    """A failed check. It can have the focus if it has a fix to run."""
-
-    BINDINGS: ClassVar[list[BindingType]] = [Binding("enter", "screen.fix", "run the fix", show=False)]
-
-    def __init__(self, fix: PlanFix | None) -> None:
-        super().__init__()
-        self.fix = fix
-        self.can_focus = fix is not None
-
-
 class PlanReplaced(Message):
     """Posted when the plan has been rebuilt, so that the window shows the new one."""
 
@@ -137,8 +132,9 @@ class ConfirmWindow(Window[Plan | None]):
     """The confirmation dialog. It returns the plan with the reasons for waived checks, or None if cancelled.
 
     `_offer` is the plan as it was last checked. If that plan also updates the client hosts, the offer has a variant
-    `without_clients`, and a check box chooses between the two; `_plan` is the one that is shown. Toggling the box, or
-    checking again, builds all widgets anew (`_rebuild_window`), and `_saved_inputs` carries the typed text over.
+    `without_clients`, and a check box chooses between the two; `_plan` is the one that is shown. Toggling the box,
+    choosing to waive, or checking again builds all widgets anew (`_rebuild_window`), and `_saved_inputs` carries the
+    typed text over.
 
     Two CSS classes on the frame decide what the fixed foot repeats. `_fit` sets `-long` while the plan needs a scroll
     bar. `_pin_hidden_steps` sets `-pinned` once an irreversible step is out of sight, and scrolling back does not clear
@@ -151,12 +147,19 @@ class ConfirmWindow(Window[Plan | None]):
     AUTO_FOCUS = ""  # set when the window is mounted
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(None)", "cancel", show=False),
-        Binding("right,down", "app.focus_next", "next field", show=False),
-        Binding("left,up", "app.focus_previous", "previous field", show=False),
+        Binding("right", "app.focus_next", "next field", show=False),
+        Binding("left", "app.focus_previous", "previous field", show=False),
+        Binding("down", "move(1)", "next failed check, or next field", show=False),
+        Binding("up", "move(-1)", "previous failed check, or previous field", show=False),
+        Binding("tab", "tab(1)", "next field, details or button", show=False),
+        Binding("shift+tab", "tab(-1)", "previous field, details or button", show=False),
         Binding("pagedown", "page(1)", "scroll down", show=False),
         Binding("pageup", "page(-1)", "scroll up", show=False),
-        Binding("f,ctrl+f", "fix", "run the fix of a failed check", show=False, priority=True),
-        Binding("r,ctrl+r", "check_again", "check again", show=False),
+        Binding("ctrl+f", "fix", "run the fix of a failed check", show=False, priority=True),
+        Binding("f", "letter('fix')", "run the fix of a failed check", show=False),
+        Binding("ctrl+r", "check_again", "check again", show=False),
+        Binding("r", "letter('check_again')", "check again", show=False),
+        Binding("Y", "letter('copy')", "copy the shell command", show=False),
         Binding("ctrl+s", "settings", "make the advised settings", show=False),
         Binding("enter", "apply", "apply, or say why not", show=False),
     ]
@@ -192,6 +195,7 @@ class ConfirmWindow(Window[Plan | None]):
         self._form_fields = fields
         self._actions = actions
         self._updates_clients = True
+        self._is_waiving = False
         self._saved_inputs: dict[str, str] = {}
         """What was typed before the plan last changed, by the names of the fields."""
         self._busy = False
@@ -213,6 +217,7 @@ class ConfirmWindow(Window[Plan | None]):
             verb=offer.verb,
             options=offer.options,
             settings=offer.settings,
+            cluster=offer.cluster,
         )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()
@@ -221,6 +226,7 @@ class ConfirmWindow(Window[Plan | None]):
         if _ID.fullmatch(self._deleted_name) or len(self._deleted_name) > _LONGEST_NAME:
             self._text_to_type = self._name_end
         self._can_apply = bool(plan.steps) and all(check.waiver for check in plan.unmet)
+        self._is_refused = bool(plan.unmet) and not (self._can_apply and self._is_waiving)
         waivers = (check.waiver for check in plan.unmet if self._can_apply)
         self._reasons = {name: self._field(name, "a reason, for the journal") for name in waivers}
         if self._can_apply:
@@ -243,10 +249,10 @@ class ConfirmWindow(Window[Plan | None]):
         if self._where:
             title = f"{title} ({self._where})"
         self._frame = Frame(title, (), frame_class)
-        self._frame.set_class(has_phases(plan), "-phased")
-        self._failed = [FailedCheck(self._offer.fixes.get(check.fix)) for check in _failed_checks(plan)]
-        for index, part in enumerate(self._failed):
-            part.draw(lambda room, index=index: self._failed_lines(index, room.width))  # type: ignore[misc]
+        self._frame.set_class(has_phases(plan) and not self._is_refused, "-phased")
+        self._failed = _failed_checks(plan)
+        self._refusal = Refusal([check for check in self._failed if not check.met], offer.fixes)
+        self._failed_pane = _text_pane(self._failed_lines)
         self._verdict = Static(id="verdict")
         self._status = Detail()
         self._permissions = _text_pane(self._permission_lines)
@@ -279,17 +285,22 @@ class ConfirmWindow(Window[Plan | None]):
         if not self._done:  # a resumed plan keeps its steps, which say what is done
             plan = summarize_plan(plan)
         plan = self._wording.plan(plan)
+        if self._is_refused:
+            with self._frame:
+                yield from self._compose_refusal(plan)
+            return
         final_steps = [row for row in numbered_rows(plan) if plan_text.is_final(row, self._done)]
         has_checks_first = bool(self._plan.unmet or loss_checks(self._plan))
         with self._frame:
             if has_checks_first:
-                yield VerticalGroup(*self._failed, classes="apart")
+                unchecked = self._unchecked_panes(plan) if self._plan.unmet else ()
+                yield VerticalGroup(self._failed_pane, *unchecked, classes="apart")
             if has_phases(plan):
                 yield from self._compose_phases(plan)
             else:
                 yield from self._compose_steps(plan, summed_up=len(final_steps) > _MAX_PINNED_STEPS)
             if self._failed and not has_checks_first:  # they came with their waivers
-                yield VerticalGroup(*self._failed, classes="effects")
+                yield VerticalGroup(self._failed_pane, classes="effects")
             yield from self._compose_effects(plan)
             yield VerticalGroup(*self._compose_collapsibles(plan), classes="folds")
             with VerticalGroup(classes="foot"):
@@ -303,6 +314,44 @@ class ConfirmWindow(Window[Plan | None]):
                 yield _text_pane(partial(plan_text.cost_lines, plan), "if-long")
                 yield _text_pane(partial(plan_text.first_warning_lines, plan), "if-long")
                 yield from self._compose_foot()
+
+    def _compose_refusal(self, plan: Plan) -> Iterator[Widget]:
+        """Yield one failed check and what was not checked. The plan itself is folded."""
+
+        def plan_lines(width: int) -> Iterator[Spans]:
+            rows = numbered_rows(plan)
+            yield from plan_text.step_lines(rows, plan_text.number_labels(rows), width, self._done)
+            yield from self._effect_lines(plan, width)
+            yield from plan_text.cost_lines(plan, width)
+            yield from plan_text.warning_lines(plan.warnings, width)
+
+        yield self._failed_pane
+        if unchecked := self._unchecked_panes(plan):
+            yield VerticalGroup(*unchecked, classes="unchecked")
+        folds = list(self._compose_collapsibles(plan))
+        if plan.steps:
+            folds.insert(0, _collapsible("What happens", _text_pane(plan_lines)))
+        yield VerticalGroup(*folds, classes="folds")
+        with VerticalGroup(classes="foot"):
+            other_plan = self._offer.without_clients
+            if other_plan and other_plan.unmet != self._offer.plan.unmet:  # the box may be the way on
+                yield self._clients_box()
+            buttons = [Button("Cancel", id="cancel", compact=True)]
+            if self._can_apply:
+                buttons.append(Button("Waive", id="waive", compact=True))
+            else:
+                yield Static(content([self._cannot_apply_line()]))
+            yield from (self._status, button_row(*buttons))
+
+    def _unchecked_panes(self, plan: Plan) -> list[Widget]:
+        """Return the panes that say what was not checked, to stand unfolded below the failed checks."""
+        checks = fold_checks(plan)
+        panes: list[Widget] = []
+        if checks.limits:
+            panes.append(_text_pane(partial(plan_text.limit_lines, list(map(self._wording.text, checks.limits)))))
+        if checks.partial:
+            panes.append(_text_pane(partial(plan_text.check_lines, list(map(self._wording.check, checks.partial)))))
+        return panes
 
     def _compose_phases(self, plan: Plan) -> Iterator[Widget]:
         """Yield the phases of a long plan, in two columns on a short terminal, and all steps in a collapsed section."""
@@ -340,7 +389,7 @@ class ConfirmWindow(Window[Plan | None]):
 
         The cost and the first warning are `if-short`, because a plan that scrolls shows them in the foot instead.
         """
-        effects = partial(plan_text.effect_lines, plan, cluster=self._offer.cluster)
+        effects = partial(self._effect_lines, plan)
         cost = partial(plan_text.cost_lines, plan)
         if any(effects(0)) or any(cost(0)) or plan.warnings:
             pinned = plan_text.pinned_warnings(plan)
@@ -349,6 +398,11 @@ class ConfirmWindow(Window[Plan | None]):
             yield VerticalGroup(
                 _text_pane(effects), _text_pane(cost, "if-short"), first_warning, warnings, classes="effects"
             )
+
+    def _effect_lines(self, plan: Plan, width: int) -> Iterator[Spans]:
+        context = self._offer.context
+        in_lab = context is not None and context.kind is ContextKind.LAB
+        return plan_text.effect_lines(plan, width, self._offer.cluster, in_lab=in_lab)
 
     def _compose_collapsibles(self, plan: Plan) -> Iterator[Widget]:
         """Yield the collapsed sections: passed checks, partial checks, and IAM permissions with the command line.
@@ -364,21 +418,26 @@ class ConfirmWindow(Window[Plan | None]):
             yield _collapsible(
                 f"✓ {pluralize(len(passed), noun)} passed", _text_pane(partial(plan_text.check_lines, passed))
             )
-        if checks.limits:
+        is_said_above = bool(self._plan.unmet)
+        if checks.limits and not is_said_above:
             yield _text_pane(partial(plan_text.limit_lines, [self._wording.text(limit) for limit in checks.limits]))
-        if incomplete:
+        if incomplete and not is_said_above:
             title = f"{Mark.UNREADABLE.glyph} {pluralize(len(incomplete), 'check')} made only in part"
             yield _collapsible(title, _text_pane(partial(plan_text.check_lines, incomplete)))
         names = []
         if plan.permissions:
             names.append("IAM permissions")
-        if self._command:
+        if self._command or self._fix_command:
             names.append("command line")
         if names:
             yield _collapsible(capital(" and ".join(names)), self._permissions)
 
     def _permission_lines(self, width: int) -> Iterator[Spans]:
-        """Show the IAM actions, and the shell command with all that is chosen in this window."""
+        return plan_text.permission_lines(self._plan, width, self._chosen_command, self._fix_command)
+
+    @property
+    def _chosen_command(self) -> str:
+        """The shell command with all that is chosen in this window."""
         options = []
         if self._offer.without_clients:
             options.append("--update-clients" if self._updates_clients else "--no-update-clients")
@@ -387,13 +446,15 @@ class ConfirmWindow(Window[Plan | None]):
         for option, reason in self._reasons.items():
             if reason.value.strip():
                 options += (option, reason.value.strip())
-        command = self._command and f"{self._command} {shlex.join(options)}".rstrip()
-        return plan_text.permission_lines(self._plan, width, command)
+        return self._command and f"{self._command} {shlex.join(options)}".rstrip()
+
+    def _clients_box(self) -> Check:
+        return Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
 
     def _compose_foot(self) -> ComposeResult:
         yield _text_pane(partial(plan_text.compared_lines, distinct_checks(self._plan)))
         if self._offer.without_clients:
-            yield Check(CLIENTS_BOX, self._updates_clients, id="clients", compact=True)
+            yield self._clients_box()
         for name, reason in self._reasons.items():
             label = sign(Mark.ATTENTION), (" Reason to ", TextRole.PLAIN), (f"{waiver_words(name)}  ", TextRole.WARN)
             yield HorizontalGroup(Static(content([label])), reason, classes="waiver")
@@ -416,41 +477,39 @@ class ConfirmWindow(Window[Plan | None]):
         checks = pluralize(unwaivable, "failed check")
         return sign(Mark.BAD), (f" {checks} cannot be waived: fix this first", TextRole.PLAIN)
 
-    def _failed_lines(self, index: int, width: int) -> Iterator[Spans]:
-        check = _failed_checks(self.plan)[index]
-        yield from plan_text.check_lines([self._wording.check(check)], width)
-        part = self._failed[index]
-        if part.fix and not check.waived:
-            is_chosen = self._chosen_check is not None and self._chosen_check.fix == part.fix
-            key = self._shortcut_label("f") if is_chosen else "↑↓ f"
-            yield ("  ", TextRole.PLAIN), *keycap(key, part.fix.title)
+    def _failed_lines(self, width: int) -> Iterator[Spans]:
+        """Yield one check of a refusal; else every failed check, with the reason that has been typed for it."""
+        if self._is_refused:
+            return self._refusal.lines(self._wording, width)
+        checks = (replace(self._wording.check(check), fix="") for check in _failed_checks(self.plan))
+        return plan_text.check_lines(checks, width)
 
     @property
-    def _chosen_check(self) -> FailedCheck | None:
-        """Return the check whose fix `f` runs: the one with the focus, else the first that has a fix."""
-        if isinstance(self.focused, FailedCheck):
-            return self.focused
-        return next((part for part in self._failed if part.fix), None)
+    def _fix_command(self) -> str:
+        """The shell command that fixes the failed check which is shown; empty if there is none."""
+        if not self._refusal.checks:
+            return ""
+        advice = self._refusal.shown.fix
+        commands = [command for command in commands_in(advice) if not command.repeats]
+        if fix := self._offer.fixes.get(advice):
+            commands = [fix.shell_command]
+        return self._wording.shell_line(commands[0]) if commands else ""
 
-    def _shortcut_label(self, letter: str) -> str:
-        """Return how to press a letter's shortcut: with Ctrl while an input field would take the letter as text."""
-        if isinstance(self.focused, Input):
-            return f"^{letter}"
-        return letter
+    @property
+    def _takes_letters(self) -> bool:
+        """Whether a letter is a shortcut. Beside the fields for reasons, it is a reason that has missed its field."""
+        return self._is_refused or not (self._reasons or isinstance(self.focused, Input))
 
     def on_mount(self) -> None:
         """Put the cursor where something must be typed, if there is such a field."""
         self._set_up_focus_and_watchers()
 
     def _set_up_focus_and_watchers(self, focus: str = "") -> None:
-        """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling.
-
-        While a check needs a waiver, no field gets the cursor: the safe way is to fix the check.
-        """
+        """Focus the widget with the selector `focus`, or else the first required field, and watch the scrolling."""
         self._update_verdict()
-        if focus:
+        if focus and self.query(focus):
             self.set_focus(self.query_one(focus), scroll_visible=False)
-        elif not self.plan.unmet:
+        elif not self._is_refused:
             self.set_focus(next(iter(self.unfilled_fields()), None), scroll_visible=False)
         self.watch(self._frame, "show_vertical_scrollbar", self._fit)
         for name in ("scroll_y", "virtual_size"):
@@ -484,14 +543,58 @@ class ConfirmWindow(Window[Plan | None]):
 
     def on_descendant_focus(self) -> None:
         """Show the keys that work where the cursor is."""
-        for part in self._failed:
-            part.update()
         self._update_key_hints()
 
-    def on_key(self, event: Key) -> None:
-        """Apply the plan with ^j."""
+    async def on_key(self, event: Key) -> None:
+        """Apply the plan with ^j, and say why typing has no effect."""
         if event.key == "ctrl+j":
-            self.action_apply()
+            await self.action_apply()
+        elif event.is_printable:
+            self._explain_stray_letter()
+
+    def _explain_stray_letter(self) -> None:
+        if self._busy:
+            return
+        if self._is_refused and self._can_apply:
+            self._show_message(Mark.ATTENTION, "To type a reason, press enter first")
+        elif self.query(Input):
+            self._show_message(Mark.ATTENTION, "The cursor is in no field; tab leads back to one")
+
+    async def action_letter(self, action: str) -> None:
+        """Run the action of a letter, unless that was meant as text."""
+        if not self._takes_letters:
+            self._explain_stray_letter()
+        elif self.is_answered():
+            await self.run_action(action)
+
+    def action_move(self, by: int) -> None:
+        """Show another check of a refusal, or else move the cursor."""
+        if self._is_refused and len(self._refusal.checks) > 1:
+            self._refusal.move(by)
+            self._update_verdict()
+        elif by > 0:
+            self.focus_next()
+        else:
+            self.focus_previous()
+
+    def action_tab(self, by: int) -> None:
+        """Move the cursor to where the last line says."""
+        target = tab_target(self, by)
+        self.set_focus(target, scroll_visible=is_details(target))
+
+    def action_copy(self) -> None:
+        """Copy the shell command of the fix, or else that of the plan."""
+        if command := self._fix_command or self._chosen_command:
+            copy_text(self.app, command, shown_as="the command")
+        else:
+            self._show_message(Mark.ATTENTION, "There is no command to copy")
+
+    @on(Button.Pressed, "#waive")
+    async def begin_waiving(self) -> None:
+        """Turn a refusal into the plan, with every failed check and the fields for their reasons."""
+        if self._is_refused and self._can_apply and not self._busy:
+            self._is_waiving = True
+            await self._rebuild_window()
 
     def action_page(self, by: int) -> None:
         """Scroll the plan."""
@@ -523,16 +626,22 @@ class ConfirmWindow(Window[Plan | None]):
 
     def _update_key_hints(self) -> None:
         keys = []
-        if self._can_apply and self.plan.unmet and self.focused is None:
-            keys.append("enter waive")
+        verb = "waive" if self._is_refused else str(self._apply.label).lower()
+        enter_applies = not (is_details(self.focused) or (self.focused and self.focused.id in ("cancel", "clients")))
+        if is_details(self.focused):
+            keys.append("enter open")
+        if self._can_apply and not enter_applies:
+            keys.append(f"^j {verb}")
         elif self._can_apply:
-            keys.append(f"enter/^j {str(self._apply.label).lower()}")
+            keys.append("enter waive" if self._is_refused else f"enter/^j {verb}")
         if self._failed and self._actions and self._actions.check_again:
-            keys.append(f"{self._shortcut_label('r')} check again")
+            keys.append("r check again" if self._takes_letters else "^r check again")
         if self._frame.show_vertical_scrollbar:
             keys.append("pgup pgdn scroll")
         else:
-            keys.append("tab details")
+            if self._is_refused and self._fix_command and not is_details(self.focused):
+                keys.append("Y copy")
+            keys.append(tab_hint(self))
         self._frame.name_keys((*keys, "esc cancel"))
 
     @on(Input.Changed)
@@ -541,12 +650,14 @@ class ConfirmWindow(Window[Plan | None]):
 
         The button needs a reason for every failed check, and the typed confirmation.
         """
-        for part in self._failed:
-            part.update()
-        if self._reasons:
+        if self._failed:
+            self._failed_pane.update()
+        if self._failed or self._reasons:
             self._permissions.update()
         self._verdict.update(content([self._typing_note()]), layout=False)
         self._apply.disabled = bool(self.plan.unmet) or not self._matches
+        if self.is_mounted:
+            self._update_key_hints()
 
     def _typing_note(self) -> Spans:
         """Return what stands beside the field for the confirmation."""
@@ -576,16 +687,16 @@ class ConfirmWindow(Window[Plan | None]):
         return [*fields, *self._passwords.blank]
 
     @on(Input.Submitted)
-    def _submit_field(self, event: Input.Submitted) -> None:
+    async def _submit_field(self, event: Input.Submitted) -> None:
         """Apply the plan; after a reason, first go on to what is missing."""
         missing = self.unfilled_fields()
         if missing and event.input in self._reasons.values():
             self.set_focus(missing[0], scroll_visible=False)
         else:
-            self.action_apply()
+            await self.action_apply()
 
     @on(Button.Pressed, "#apply")
-    def action_apply(self) -> None:
+    async def action_apply(self) -> None:
         """Apply the plan, go to what is missing, or say that it cannot be applied.
 
         If the plan needs passwords, they are tested before the window closes.
@@ -595,8 +706,10 @@ class ConfirmWindow(Window[Plan | None]):
         if not self._can_apply:
             self._show_message(Mark.ATTENTION, "Not applied; esc closes the plan")
             return
-        if self.plan.unmet and self.focused is None and not key_queue_of(self).is_answer():
-            return  # the key that has sent the form must not lead into a waiver
+        if self._is_refused:
+            if self.is_answered():  # the key that has sent the form must not lead into a waiver
+                await self.begin_waiving()
+            return
         if missing := self.unfilled_fields():
             self._focus_unfilled_field(missing[0])
         elif not key_queue_of(self).is_answer():
@@ -639,9 +752,11 @@ class ConfirmWindow(Window[Plan | None]):
 
     def action_fix(self) -> None:
         """Run the fix of a failed check, and check the plan again."""
-        check = self._chosen_check
-        if self._actions and check and check.fix:
-            self._run_unless_busy(partial(self._fix_and_check, self._actions, check.fix))
+        if self._actions and (fix := self._refusal.show_next_fix()):
+            self._update_verdict()
+            self._run_unless_busy(partial(self._fix_and_check, self._actions, fix))
+        elif not self._busy:
+            self._show_message(Mark.ATTENTION, "There is no fix to run from here")
 
     def action_check_again(self) -> None:
         """Rebuild the plan, which repeats its checks."""

@@ -166,8 +166,8 @@ def deleted_item_name(step: Step) -> str:
     return ""
 
 
-def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iterator[Spans]:
-    """Show what the plan means for the cluster, and how long it takes."""
+def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None, *, in_lab: bool = False) -> Iterator[Spans]:
+    """Show what the plan means for the cluster, and how long it takes. The usual times are those of AWS."""
     if cluster:
         for name, value in _hsm_effects(plan, cluster):
             yield from _fact_lines(name, value, width)
@@ -175,7 +175,8 @@ def effect_lines(plan: Plan, width: int, cluster: Cluster | None = None) -> Iter
         yield from _fact_lines("Undo", "Enable (:enable) gives the uses back", width)
     durations = [step.usual for step in plan.steps if step.usual]
     if len(durations) > 1:
-        yield from _fact_lines("Time", f"about {elapsed_text(sum(durations, timedelta()))}", width)
+        where = " on AWS, less in the lab" if in_lab else ""
+        yield from _fact_lines("Time", f"about {elapsed_text(sum(durations, timedelta()))}{where}", width)
 
 
 def _disables_key(step: Step) -> bool:
@@ -258,7 +259,7 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
         text = check.what
         text_role = TextRole.PLAIN
         if not check.holds:
-            text_role = role(mark)
+            text_role = TextRole.STRONG if mark is Mark.UNPROVEN else role(mark)
             if check.problem or check.unknown:
                 text = check.refusal
         begins_with_label = text.startswith(f"{check.key_label} ")
@@ -273,8 +274,9 @@ def check_lines(checks: Iterable[Precondition], width: int) -> Iterator[Spans]:
             yield from wrap_spans((("  Next: ", TextRole.MUTED), (check.fix, TextRole.ACCENT)), width)
 
 
-def permission_lines(plan: Plan, width: int, command: str = "") -> Iterator[Spans]:
-    """Show the IAM actions that the plan calls, and the shell command that makes it."""
+def permission_lines(plan: Plan, width: int, command: str = "", fix_command: str = "") -> Iterator[Spans]:
+    """Show the IAM actions that the plan calls, the shell command that makes it, and that of a failed check's fix."""
+    yield from _fact_lines("Fix", fix_command, width, TextRole.ACCENT)
     yield from _fact_lines("IAM", " ".join(plan.permissions), width)
     yield from _fact_lines("Command", command, width, TextRole.ACCENT)
 

@@ -11,7 +11,7 @@ import pytest
 from support.screens.late_answers import LateAnswers
 from support.screens.stage import NEVER, PATIENCE, opened, staged
 from support.world import CLUSTER, HSMS, World, aes, lab_context
-from support.world_faults import FAULTS, USER, healthy
+from support.world_faults import FAULTS, USER, allow_new_hsms, healthy
 from textual.events import Key
 from textual.keys import key_to_character
 
@@ -34,6 +34,10 @@ JOBS = {
     "inject a fault": ("lab", "L down colon i n j e c t space n o d e - f r o z e n enter", HSMS[1], "LabScreen"),
     "add an HSM": ("lab", "1 colon a d d enter", CLUSTER, "ConfirmWindow"),
     "replace an HSM": ("lab", "2 down X", HSMS[1], "ConfirmWindow"),
+    "generate a key": ("lab", "3 down plus", "key-1", "FormWindow"),
+    "restore a backup": ("lab", "7 down N", "backup-q2w3e4r5t6y", "FormWindow"),
+    "see why a removal is refused": ("prod", "2 ctrl+d down", HSMS[1], "ConfirmWindow"),
+    "repair a missing key": ("prod", "c 4 f", "db-kek", "ConfirmWindow"),
     "find a missing key": ("prod", "c 4 d", "db-kek", "ResultWindow"),
     "read a client's path": ("prod", "5 h d", HSMS[1], "ResultWindow"),
     "delete a user": ("prod", "6 down ctrl+d", USER, "FormWindow"),
@@ -69,6 +73,7 @@ async def play(job, folder, seed=None):
     contexts, keys, _, _ = JOBS[job]
     lab = lab_with_keys()
     prod = healthy()
+    allow_new_hsms(prod)
     FAULTS["key-missing"](prod)
     if contexts == "both":
         other = replace(lab.plane.held.pop(CLUSTER), cluster_id="cluster-aaaaaaaaaaa", tags={"Name": "a-first"})

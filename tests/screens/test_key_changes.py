@@ -29,7 +29,7 @@ async def test_a_deletion_ends_without_a_window_and_its_failed_check_offers_to_d
         stage.app.session.arming.arm()
         await stage.press("K", "space", "space")
         await stage.pilot.press("ctrl+d")
-        await stage.sees("Delete 2 keys", "a-one", "b-two", "Reason to")
+        await stage.sees("Delete 2 keys", "a-one", "Failed check 1 of 2")
         await stage.sees("or first: disable the keys", " f  Disable key")
         await stage.pilot.press("f")
         await stage.sees("Disable 2 keys")

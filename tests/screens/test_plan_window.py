@@ -118,6 +118,7 @@ async def test_the_fix_of_a_failed_check_has_its_own_plan_and_leads_back(tmp_pat
         await stage.press("2")
         await stage.pilot.press("ctrl+d")
         await stage.sees("1 ACTIVE HSM would remain", " f  Add HSM")
+        await stage.pilot.press("enter")
         stage.app.screen.query_one("#typed", Input).value = HSMS[0][-6:]
         await stage.pilot.press("ctrl+f")
         await stage.sees("Add 1 HSM to")

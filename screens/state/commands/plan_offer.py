@@ -26,6 +26,8 @@ class PlanFix(NamedTuple):
     title: str
     command: UiCommand
     arguments: str
+    shell_command: Command
+    """The same fix as the check's advice has it."""
 
 
 @dataclass(frozen=True, slots=True)

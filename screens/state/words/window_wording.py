@@ -118,9 +118,13 @@ class WindowWording:
             return self._settings_instruction(part)
         if isinstance(part, Command) and self._is_repeated(part):
             return self._repeat_instruction(part, waiver)
+        return self.shell_line(part)
+
+    def shell_line(self, command: str) -> str:
+        """Return a command with the window's context and cluster."""
         if self.context:
-            return for_shell(part, self.context, self.cluster_id)
-        return for_cluster(part, self.cluster_id)
+            return for_shell(command, self.context, self.cluster_id)
+        return for_cluster(command, self.cluster_id)
 
     def _settings_instruction(self, command: Command) -> str:
         if adds_client_host(command):
