@@ -43,7 +43,7 @@ from hsmctl.posture.rules.observation import PostureOutcome
 from hsmctl.posture.rules.records import AuditLogGroup, EventWatch, Recipient, TrailBucket
 from hsmctl.posture.rules.snapshot import snapshot_of
 from hsmctl.posture.rules.snapshot_change import describe_unread, differences
-from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.rules.problem import Cause, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
@@ -490,6 +490,20 @@ def test_bad_facts_break_their_rule_and_name_a_next_step(rule: str) -> None:
     found = results(BAD[rule])
     assert outcomes(found, PostureOutcome.BROKEN) == {rule, *FOLLOWS.get(rule, ())}
     assert all(each.fix for each in found[rule].observations if each.outcome is PostureOutcome.BROKEN)
+
+
+@pytest.mark.parametrize(
+    ("topic", "cause", "rules"),
+    [
+        (StatusTopic.BACKUP, Cause.TOO_OLD, {"BK-01"}),
+        (StatusTopic.BACKUP, Cause.DRILL_FAILED, {"BK-01"}),
+        (StatusTopic.BACKUP, Cause.LIMIT, set()),
+        (StatusTopic.ZONES, Cause.LIMIT, set()),
+    ],
+)
+def test_a_problem_of_status_breaks_only_a_rule_that_is_about_its_cause(topic, cause, rules):
+    problem = Problem(topic=topic, severity=StatusSeverity.CRITICAL, cause=cause, brief="brief", says="says")
+    assert outcomes(results({"status": status(problem)}), PostureOutcome.BROKEN) == rules
 
 
 @pytest.mark.parametrize("name", [fact.name for fact in fields(ClusterFacts) if fact.type.startswith("Outcome")])

@@ -15,17 +15,64 @@ _OUTCOMES = {
     StatusSeverity.PENDING: PostureOutcome.UNKNOWN,
     StatusSeverity.OK: PostureOutcome.KEPT,
 }
+_CAUSES_OF_ANY_TOPIC = {
+    Cause.NONE,
+    Cause.UNREAD,
+    Cause.SLOW,
+    Cause.NO_METRIC,
+    Cause.NOT_SEEN,
+    Cause.CHECK_FAILED,
+    Cause.LOGIN_REFUSED,
+}
+"""A check has passed, or could not tell."""
+_SYNC_CAUSES = {
+    Cause.MISSING,
+    Cause.DIFFERS,
+    Cause.LASTING_GAP,
+    Cause.COPYING,
+    Cause.CHANGING,
+    Cause.TOO_FEW,
+    Cause.NOT_CONNECTED,
+}
+_CAUSES_BY_TOPIC = {
+    StatusTopic.STATE: {Cause.STATE, Cause.PARKED, Cause.RESTORE_TEST},
+    StatusTopic.HSM: {Cause.STATE, Cause.UNHEALTHY, Cause.TOO_FEW},
+    StatusTopic.ZONES: {Cause.TOO_FEW},
+    StatusTopic.KEYS: _SYNC_CAUSES,
+    StatusTopic.USERS: _SYNC_CAUSES,
+    StatusTopic.KMS: {Cause.STATE, Cause.TOO_FEW, Cause.NOT_USED},
+    StatusTopic.BACKUP: {Cause.MISSING, Cause.TOO_OLD, Cause.EXPIRY, Cause.DRILL_FAILED},
+    StatusTopic.REACH: {
+        Cause.PATH,
+        Cause.LINK_DOWN,
+        Cause.NOT_VISIBLE,
+        Cause.PROBE_FAILED,
+        Cause.NOT_CONNECTED,
+        Cause.CLIENT_SETUP,
+    },
+    StatusTopic.CERTIFICATE: {Cause.EXPIRY},
+    StatusTopic.CAPACITY: {Cause.LIMIT},
+    StatusTopic.TYPE: {Cause.EXPIRY, Cause.MIGRATION},
+    StatusTopic.HOLD: {Cause.HELD},
+    StatusTopic.OPERATION: {Cause.INTERRUPTED, Cause.LEFT_BEHIND},
+}
+"""What the posture rule of each topic is about."""
+
+
+def has_posture_rule(problem: Problem) -> bool:
+    """Return whether the posture rule of the problem's topic is about its cause."""
+    return problem.cause in _CAUSES_OF_ANY_TOPIC or problem.cause in _CAUSES_BY_TOPIC[problem.topic]
 
 
 def findings_from_status(
     status: ClusterStatus, *topics: StatusTopic, default: PostureFinding
 ) -> Iterator[PostureFinding]:
-    """Yield a finding for each line of the status about these topics, or `default` if there is no such line.
+    """Yield a finding for each line of the status that the rule of these topics is about, or else `default`.
 
     `grade` says whether the statement is proved, reported or inferred. A warning fails the rule, but is `mild`: less
     severe than the rule itself.
     """
-    problems = [problem for problem in status.findings if problem.topic in topics]
+    problems = [problem for problem in status.findings if problem.topic in topics and has_posture_rule(problem)]
     if not problems:
         yield default
     for problem in problems:

@@ -15,7 +15,7 @@ from support.advice.two_clusters import TwoClusters
 from support.forked_runs import CLIENT, KILLED, hsmctl, shell
 
 from hsmctl.state.rules.certificates import CertificateKind
-from hsmctl.status.rules.problem import Cause
+from hsmctl.status.rules.problem import Cause, StatusTopic
 
 CauseScene = Callable[[TwoClusters], Follower]
 """Makes the problem, follows the advice, and asserts what an outsider sees."""
@@ -242,6 +242,8 @@ EXCUSED_CHANGES = {
     Cause.LEFT_BEHIND: ("hsm remove", "operation resume", "recovery clean"),
 }
 """The changing verbs that a reason accounts for. With any other, `excuses.py` fails the test that prints it."""
+WITHOUT_POSTURE_RULE: set[tuple[StatusTopic, Cause]] = set()
+"""The problems that `posture check` leaves out on purpose. `excuses.py` fails a test that meets any other."""
 REASONS = {
     Cause.NONE: _NO_STEP,
     Cause.NOT_USED: _NO_STEP,

@@ -1,4 +1,4 @@
-"""Checks the reason of each cause that has no scene against the steps that `status` really gives it."""
+"""Checks the excuses of `causes.py` against the problems and steps that `status` really gives."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 import pytest
-from support.advice.causes import EXCUSED_CHANGES, REASONS
+from support.advice.causes import EXCUSED_CHANGES, REASONS, WITHOUT_POSTURE_RULE
 from support.verb_table import CHANGES
 
 from hsmctl.base.command import commands_in
+from hsmctl.posture.rules.status_findings import has_posture_rule
 from hsmctl.status.rules import status
 from hsmctl.status.rules.problem import Problem
 
@@ -31,6 +32,12 @@ def unexcused_changes(problems: Iterable[Problem]) -> Iterator[str]:
                 yield f"{problem.cause.name} prints `{verb}`, but has no scene because: {REASONS[problem.cause]}"
 
 
+def unexcused_omissions(problems: Iterable[Problem]) -> Iterator[str]:
+    for problem in problems:
+        if not has_posture_rule(problem) and (problem.topic, problem.cause) not in WITHOUT_POSTURE_RULE:
+            yield f"no posture rule takes {problem.cause.name} of {problem.topic.name}"
+
+
 @contextmanager
 def checking_excuses() -> Iterator[None]:
     """Watch the last stage of each `cluster_status`, and fail at the end if a reason was untrue."""
@@ -38,10 +45,10 @@ def checking_excuses() -> Iterator[None]:
     faults = set()
 
     def watch(problems, facts):
-        faults.update(unexcused_changes(problems))
+        faults.update(unexcused_changes(problems), unexcused_omissions(problems))
         return link_consequences(problems, facts)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(status, "link_consequences", watch)
         yield
-    assert not faults, "\n".join([*sorted(faults), "add a scene or the verb to support/advice/causes.py"])
+    assert not faults, "\n".join([*sorted(faults), "see `hsmctl help recipes`, Adding a check of status"])
