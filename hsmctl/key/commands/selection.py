@@ -117,14 +117,20 @@ def choose_keys(
 def _keys_by_names(
     names: Sequence[KeyName], part: KeyPart, twin_of: TwinChoice, keys: Sequence[Key], *, with_alias: bool
 ) -> list[Key]:
-    """Return the objects of the names, without repeats."""
-    selected = {}
+    """Return the objects of the names, without repeats.
+
+    Twins are keys with the same class, id, label and fingerprint. They compare as equal, so only their key-references
+    tell a second twin from a repeat.
+    """
+    keys_with_references: list[tuple[Key, str]] = []
     for name in names:
         key = twin_of(name, keys) or choose_part(name, keys, part)
-        selected[key, name.twin and name.reference] = key
+        twin_reference = name.reference if name.twin else ""
+        keys_with_references.append((key, twin_reference))
         if with_alias and key in aliased_keys(name, keys):
-            selected |= {(alias, None): alias for alias in whole_key_of(key, keys).aliases if name.fits(alias)}
-    return list(selected.values())
+            named_certificates = filter(name.fits, whole_key_of(key, keys).aliases)
+            keys_with_references += [(certificate, "") for certificate in named_certificates]
+    return [key for key, _ in dict.fromkeys(keys_with_references)]
 
 
 def _filter_keys(choice: TokenChoice, key_filter: KeyFilter, warnings: list[str], keys: Sequence[Key]) -> list[Key]:

@@ -18,8 +18,12 @@ from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_counts import STAMP_LEAD, CountsOverTime, noted_counts
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
-_HIDDEN = f"{LAST_COUNTS}beside a missing key:"
-"""Begins the name of a detail, which like last counts never expires."""
+_HIDDEN_SURPLUS_PREFIX = f"{LAST_COUNTS}beside a missing key:"
+"""With an HSM's id, the name of a stored note: that HSM had more keys than the others while a listed key was missing.
+
+If it lacks one key and has another alone, its count equals theirs. So equal counts do not show that it has healed.
+The name begins with `LAST_COUNTS`, because the history keeps such notes for ever.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,11 +52,11 @@ def hidden_surplus_notes(hsms: Iterable[LeavingHsm], found_ids: Collection[str])
         findings = (problem.finding for problem in decision.problems)
         is_key_missing = any(finding.key and finding.is_partial and not finding.is_new for finding in findings)
         if has_surplus and is_key_missing and not _may_be_hidden(hsm.hsm_id, decision.observations):
-            yield Observation(at=decision.now, scope=Scope(), details={_HIDDEN + hsm.hsm_id: True})
+            yield Observation(at=decision.now, scope=Scope(), details={_HIDDEN_SURPLUS_PREFIX + hsm.hsm_id: True})
 
 
 def _may_be_hidden(hsm_id: str, observations: Sequence[Observation]) -> bool:
-    return any(_HIDDEN + hsm_id in note.details for note in observations)
+    return any(_HIDDEN_SURPLUS_PREFIX + hsm_id in note.details for note in observations)
 
 
 def may_have_healed(surplus: OpenProblem, roster: Roster, observations: Sequence[Observation]) -> bool:
