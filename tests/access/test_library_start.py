@@ -13,7 +13,7 @@ from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import Denied, ExitCode, TimedOut, Unreachable
 from hsmctl.host.library_check import LibraryNotFound
 from hsmctl.host.rules.client_check import TlsPair
-from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown
+from hsmctl.host.rules.skipped_hosts import ConnectionLost, HostDown, is_cut_short
 from hsmctl.state.recall import recall_if_readable
 from hsmctl.state.rules.observation import Whose
 from hsmctl.state.rules.open_problems import unclosed_problems
@@ -140,8 +140,11 @@ def stored_owners(world):
 
 
 def end_connection_test(world, error, after_seconds):
+    """Only the first connection takes time. A second one would use up the command's limit, while a thread reads it."""
+    end = world.clock.monotonic() + after_seconds
+
     def wait_and_fail(*_, **__):
-        world.clock.sleep(after_seconds)
+        world.clock.sleep(max(0, end - world.clock.monotonic()))
         raise error
 
     world.consoles.open = wait_and_fail
@@ -150,18 +153,22 @@ def end_connection_test(world, error, after_seconds):
 @pytest.mark.parametrize(
     ("error", "seconds", "whose"),
     [
-        (TimedOut("no answer", "timed out"), 190, Whose.OBSERVER),
+        (TimedOut("no answer", "timed out"), 1850, Whose.OBSERVER),
         (ConnectionLost("app1", "the connection has ended"), 0, Whose.OBSERVER),
         (HostDown("app1", "no route"), 0, Whose.OBSERVER),
         (TimedOut("no answer", "timed out after 150 s of silence"), 150, Whose.HOST),
-        (Unreachable("cloudhsm-cli", "HSM is disconnected"), 190, Whose.HOST),
+        (Unreachable("cloudhsm-cli", "HSM is disconnected"), 1600, Whose.HOST),
     ],
     ids=["time is up", "connection lost", "host gone", "hangs", "fails late"],
 )
 def test_a_connection_test_that_was_cut_short_is_a_problem_of_this_machine(world, error, seconds, whose):
     end_connection_test(world, error, seconds)
-    assert hsmctl(world, "client", "check", "app1", "--timeout", "200s").code == ExitCode.NO
+    assert hsmctl(world, "client", "check", "app1", "--timeout", "2000s").code == ExitCode.NO
     assert stored_owners(world) == [whose]
+
+
+def test_a_failure_that_arrives_as_the_time_is_up_was_not_cut_short():
+    assert not is_cut_short(Unreachable("cloudhsm-cli", "HSM is disconnected"), has_time_left=False)
 
 
 def test_a_connection_test_that_was_cut_short_closes_no_problem_of_the_host(world):
