@@ -99,6 +99,7 @@ class Operator:
     def __init__(self, scene):
         self.scene = scene
         self.steps = []
+        self.exit_codes = []
         self.transcript = ""
 
     def run(self, line):
@@ -107,7 +108,10 @@ class Operator:
         hsm_ids = re.findall(r"hsm-\w+", line)
         is_repair = "--repair" in line or not hsm_ids
         word = scene.cluster.cluster_id if is_repair else hsm_ids[0]
-        ran = Keyboard(scene.machine).run(line, confirmation=word[-6:])
+        keyboard = Keyboard(scene.machine)
+        ran = keyboard.run(line, confirmation=word[-6:])
+        assert len(keyboard.asked) == len({*keyboard.asked}), f"{line} asks twice: {keyboard.asked}"
+        self.exit_codes.append((line, ran.code))
         scene.judge.follow_truth()
         self.transcript += f"$ {line}\n{ran.out}{ran.err}exit {ran.code}\n"
         return ran
@@ -166,6 +170,27 @@ def test_with_a_client_host_the_advice_replaces_the_faulty_hsm(way, fault):
         assert scene.lost_items == []
 
 
+def repair_outcome(way, fault):
+    with working(way, fault) as scene:
+        operator = Operator(scene)
+        operator.follow()
+        return operator.exit_codes, len(scene.cloud.purchases), list(scene.cluster.former_hsms)
+
+
+@pytest.mark.parametrize("fault", [lacks_key, lacks_key_of_kms, is_dead, is_degraded, is_mute])
+def test_typed_passwords_lead_to_the_same_steps_and_exit_codes_as_stored_ones(fault):
+    assert repair_outcome(typed, fault) == repair_outcome(stored, fault)
+
+
+@pytest.mark.parametrize("way", [typed, user_without_password])
+@pytest.mark.parametrize("line", ["status orders", "sync check orders --via host", "hsm add orders --confirm 4d5e6f"])
+def test_routine_scripts_meet_no_prompt_at_a_terminal(way, line):
+    with working(way, stored) as scene:
+        keyboard = Keyboard(scene.machine)
+        assert keyboard.run(line).code == ExitCode.OK
+        assert keyboard.asked == []
+
+
 @pytest.mark.parametrize("fault", [is_dead, is_degraded])
 def test_without_a_client_host_one_repair_replaces_a_failed_hsm(fault):
     with working(no_host, fault) as scene:
@@ -200,6 +225,13 @@ def test_without_a_client_host_a_mute_hsm_gets_one_neighbor_and_stays():
         assert not re.search(r"hsm (remove|replace)", operator.transcript)
         scene.cloud.timeline.sleep(48 * HOUR)
         assert "hsm add" not in scene.run("status orders").out
+
+
+def test_the_refusal_of_a_parking_advises_no_purchase():
+    with working(no_host, stored) as scene:
+        refused = scene.run("cluster scale orders --to 0 --confirm 4d5e6f")
+        assert "park the cluster" in refused.err
+        assert "hsm add" not in refused.err
 
 
 def test_counts_that_are_only_late_buy_nothing():

@@ -199,6 +199,9 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         what = f"{remaining} will remain (minimum 2)"
     why = leaving.why_fewer_stay or f"currently {len(cluster.active_hsms)}"
     fix = _repair_advice(cluster, leaving) or "add an HSM first: " + Command("hsm add", cluster=cluster.cluster_id)
+    fix += ", or " + waive("--allow-outage")
+    if leaving.hsm_ids.issuperset(hsm.hsm_id for hsm in existing_hsms(cluster)) and not count:
+        fix = "park the cluster, which stops its applications, " + waive("--allow-outage", "with")
     is_life_unread = count >= 2 and leaving.life.error is not None and not leaving.life.has_source
     if is_life_unread:
         why = f"no client host tells whether they work, and CloudWatch could not be read: {leaving.life.error}"
@@ -210,7 +213,7 @@ def enough_left(cluster: Cluster, leaving: Removal) -> Precondition:
         unknown=is_life_unread,
         inputs=leaving.inputs,
         why=why,
-        fix=fix + ", or " + waive("--allow-outage"),
+        fix=fix,
         waiver="--allow-outage",
     )
 
