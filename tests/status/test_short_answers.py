@@ -145,14 +145,15 @@ def test_a_restored_cluster_has_an_hour_for_its_first_hsm(hsms):
     assert hsmctl(restored(timedelta(hours=2), hsms=hsms), "status").code == ExitCode.NO
 
 
+@pytest.mark.parametrize("command", ["status", "backup check"])
 @pytest.mark.parametrize(("minutes", "code"), [(5, ExitCode.OK), (90, ExitCode.NO)])
-def test_the_first_backup_has_an_hour_to_become_ready(minutes, code):
+def test_the_first_backup_has_an_hour_to_become_ready(minutes, code, command):
     world = Region()
     begun = NOW - timedelta(minutes=minutes)
     world.plane.backup_list = (
         replace(world.plane.backup_list[0], state=BackupState.CREATE_IN_PROGRESS, created=begun),
     )
-    assert hsmctl(world, "status").code == code
+    assert hsmctl(world, *command.split()).code == code
 
 
 def test_no_backup_is_expected_during_the_initialization():

@@ -43,6 +43,8 @@ _SHARED_ACTIONS = ("cloudhsm:CreateCluster", "cloudhsm:DescribeBackups")
 _ACCOUNT = re.compile(r"\d{12}")
 _FIRST_BACKUP = timedelta(hours=26)
 """The time that a restored cluster gets for its first daily backup."""
+_FIRST_READY = timedelta(hours=1)
+"""The time that a cluster's first backup gets to become ready."""
 
 
 class Freshness(StrEnum):
@@ -170,6 +172,7 @@ def check_backup_age(
     if (
         not existing_hsms(cluster)
         or cluster.state.awaits_activation
+        or is_first_backup_under_way(backups, now)
         or (age is None and was_restored_within(cluster, now, min(max_age, _FIRST_BACKUP)))
     ):
         freshness = Freshness.NOT_APPLICABLE
@@ -197,6 +200,14 @@ def new_backup_fix(cluster_id: str) -> Fix:
 def awaits_first_backup(cluster: Cluster, backups: Sequence[Backup], now: datetime) -> bool:
     """Return whether the cluster was just restored, and AWS has not yet had to take a backup of it."""
     return newest_ready(backups, cluster.cluster_id) is None and was_restored_within(cluster, now, _FIRST_BACKUP)
+
+
+def is_first_backup_under_way(backups: Sequence[Backup], now: datetime) -> bool:
+    """Return whether the cluster has backups, and all of them are recent and still being created."""
+    return bool(backups) and all(
+        backup.state is BackupState.CREATE_IN_PROGRESS and backup.created and now - backup.created <= _FIRST_READY
+        for backup in backups
+    )
 
 
 def was_restored_within(cluster: Cluster, now: datetime, period: timedelta) -> bool:

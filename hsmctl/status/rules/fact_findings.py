@@ -18,7 +18,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.text_format import clip_long_words, duration
 from hsmctl.change.rules.outcome import ChangeState, outcome_text
 from hsmctl.change.storage import Hold
-from hsmctl.cluster.rules.backup import Freshness, check_backup_age, new_backup_fix
+from hsmctl.cluster.rules.backup import Freshness, check_backup_age, is_first_backup_under_way, new_backup_fix
 from hsmctl.cluster.rules.count_gaps import latest_hsm_counts, select_recent
 from hsmctl.cluster.rules.past_drills import PastDrill, next_drill, unresolved_failure
 from hsmctl.cluster.rules.safety_checks import newest_ready
@@ -132,7 +132,7 @@ def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Back
     """Judge the age of the newest READY backup.
 
     No backup is expected of a cluster that has no HSMs, is not activated, or was just restored. That gives no finding,
-    except a pending one for a restored cluster with active HSMs.
+    except a pending one for a cluster with active HSMs whose first backup is still to come.
     """
     returned_at = max(filter(None, (facts.actions.returned_at, facts.situation.roster.empty_at)), default=None)
     backup_check = check_backup_age(facts.cluster, backups, facts.at, oldest_allowed, returned_at)
@@ -162,6 +162,9 @@ def judge_backup(facts: Facts, oldest_allowed: timedelta, backups: Sequence[Back
         yield replace(problem, cause=Cause.TOO_OLD, says=f"{finding.says} (maximum {duration(oldest_allowed)})")
     elif backup_check.freshness is Freshness.NONE:
         yield replace(problem, cause=Cause.MISSING, brief="no backup", says="there is no READY backup")
+    elif facts.cluster.active_hsms and is_first_backup_under_way(backups, facts.at):
+        says = "AWS is creating the first backup"
+        yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="no backup", says=says)
     elif facts.cluster.source_backup_id and facts.cluster.active_hsms:
         says = f"restored from {facts.cluster.source_backup_id}; AWS takes its first own backup within 24 hours"
         yield replace(finding, severity=StatusSeverity.PENDING, cause=Cause.MISSING, brief="restored", says=says)

@@ -1,8 +1,8 @@
 """Keeps `status` from raising an alarm about what a new HSM or cluster cannot have yet.
 
-A new HSM has no CloudWatch metrics for some minutes, a cluster that was just restored has no HSMs, and a new cluster's
-first backup takes a while. There may be too few HSMs while an operation runs, or AWS replaces one. All that is
-*pending*. Each allowance needs evidence, and expires, so an old HSM without metrics is still reported.
+A new HSM has no CloudWatch metrics for some minutes, and a cluster that was just restored has no HSMs. There may be too
+few HSMs while an operation runs, or AWS replaces one. All that is *pending*. Each allowance needs evidence, and
+expires, so an old HSM without metrics is still reported.
 
 Two causes can mean that CloudWatch has no values for an HSM yet:
 
@@ -20,9 +20,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from hsmctl.aws.cluster import BackupState, ClusterState, HsmState
+from hsmctl.aws.cluster import ClusterState, HsmState
 from hsmctl.base.command import Command
-from hsmctl.base.evidence import Ok, value_or
+from hsmctl.base.evidence import Ok
 from hsmctl.base.fix import Fix
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.backup import was_restored_within
@@ -32,8 +32,6 @@ from hsmctl.status.rules.facts import Facts
 from hsmctl.status.rules.problem import Cause, Problem, Remedy, StatusSeverity, StatusTopic
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceKind, some_hsms
 
-_FIRST_BACKUP = timedelta(hours=1)
-"""The time that a cluster's first backup gets to become ready."""
 _LONGEST_EXPOSURE = timedelta(minutes=10)
 """How long a step may take while the cluster is open to takeover."""
 
@@ -82,8 +80,6 @@ def allow_time_to_start(problems: Iterable[Problem], facts: Facts) -> Iterator[P
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"{problem.brief} while AWS replaces an HSM")
         elif lacks_hsms and _awaits_first_hsms(facts):
             yield replace(problem, severity=StatusSeverity.PENDING, says=f"just restored; {problem.says}")
-        elif problem.topic is StatusTopic.BACKUP and problem.cause is Cause.MISSING and _awaits_first_backup(facts):
-            yield replace(problem, severity=StatusSeverity.PENDING, says="AWS is creating the first backup")
         else:
             yield problem
 
@@ -135,15 +131,6 @@ def _awaits_successor(problem: Problem, facts: Facts) -> bool:
     size = IntendedSize() if problem.topic is StatusTopic.KMS else facts.size
     hsms = (*cluster.active_hsms, *(replace(hsm, state=HsmState.ACTIVE) for hsm in coming))
     return bool(coming) and size.is_met_by(replace(cluster, hsms=hsms))
-
-
-def _awaits_first_backup(facts: Facts) -> bool:
-    """Return whether the cluster has backups, and all of them are recent and still being created."""
-    backups = value_or(facts.backups, ())
-    return bool(backups) and all(
-        backup.state is BackupState.CREATE_IN_PROGRESS and backup.created and facts.at - backup.created <= _FIRST_BACKUP
-        for backup in backups
-    )
 
 
 def _have_counts(hsm_ids: frozenset[str], metric: str, facts: Facts) -> bool:
