@@ -58,11 +58,28 @@ def test_after_a_day_the_printed_dismissals_end_every_problem(name):
 
 @pytest.mark.parametrize("name", ["missing key", "shared password", "library", "failed probe", "no access"])
 def test_the_dismissal_comes_after_the_test_and_says_when_it_is_right(name):
-    with found(name) as (finder, _, _):
+    with found(name) as (finder, _, cure):
+        if name == "missing key":
+            cure()
         finder.clock.sleep(DAY + HOUR)
         assert re.search(
             r"next: hsmctl (sync check|client check|net probe).*\n +Dismiss the problem\. Only if ", status(finder)
         )
+
+
+def test_a_missing_key_has_no_dismissal_while_the_counts_differ():
+    with found("missing key") as (finder, _, _):
+        finder.clock.sleep(DAY + HOUR)
+        assert dismissals(status(finder)) == []
+
+
+@pytest.mark.parametrize("name", ["trust anchor", "differing key"])
+def test_counts_that_differ_keep_no_other_problem_from_its_dismissal(name):
+    with found(name) as (finder, _, _):
+        orders = finder.team.orders
+        orders.lose("kek-2", list(orders.hsms)[:1])
+        finder.clock.sleep(DAY + HOUR)
+        assert dismissals(status(finder))
 
 
 def test_a_script_is_never_given_the_dismissal():

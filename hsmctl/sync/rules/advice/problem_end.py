@@ -4,7 +4,7 @@
     it lacks that host or password     where to run the test, and the dismissal
     it has no client hosts at all      where to run the test; after a day or such a pass, also the dismissal
 
-A loss that no test can undo has its dismissal among its own steps.
+A loss that no test can undo has its dismissal among its own steps. A missing key has none while the counts differ.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from hsmctl.base.command import Blank, Command, OptionValue
+from hsmctl.cluster.rules.count_gaps import latest_common_counts, select_recent
 from hsmctl.host.rules.probe import LOCAL
 from hsmctl.state.rules.dismissal_names import advised_name
 from hsmctl.state.rules.observation import RECENT, UNTESTED, Observation, Topic
@@ -52,6 +53,8 @@ class ProblemEnd:
         steps = [replace(test, due=step.due) if step.command == test.command else step for step in steps] or [test]
         if any(map(is_dismissal, steps)):
             return tuple(replace(step, due=step.due or is_dismissal(step)) for step in steps)
+        if self._is_shown_by_counts:
+            return tuple(steps)
         says = f"Only if {self._condition}."
         return *steps, NextStep(StepAction.RELEASE, "Dismiss the problem", says, self._dismissal(), due=True)
 
@@ -111,6 +114,13 @@ class ProblemEnd:
             return True
         later_notes = (note for note in self.situation.observations if note.position > found_in.position)
         return not self.problem.vanished_in and any(map(self._is_pass, later_notes))
+
+    @property
+    def _is_shown_by_counts(self) -> bool:
+        """Whether it is about a key that some HSMs lack, and the HSMs still count different numbers of keys."""
+        finding = self.problem.finding
+        counts = latest_common_counts(select_recent(self.situation.key_counts, self.situation.now))
+        return finding.subject.topic is Topic.KEYS and finding.is_partial and len({*counts.values()}) > 1
 
     def _is_pass(self, note: Observation) -> bool:
         """Return whether it is the kind of check that ends the problem, and has not found it again."""
