@@ -15,6 +15,7 @@ from support.model.last_copies import (
     is_checked,
     is_planned,
     lacks,
+    loses_its_counts,
     others_get_new_key,
     playing,
     waits,
@@ -131,6 +132,37 @@ def heals(scene):
     for name in (*scene.cluster.last_copies(scene.faulty), "cu_new"):
         scene.cluster.repair(name)
     PAUSE(scene)
+
+
+def recovers(scene):
+    scene.cluster.set_dead(scene.faulty, is_dead=False)
+    PAUSE(scene)
+
+
+def others_get_key_of_kms(scene):
+    _, second, third = scene.cluster.hsms
+    label = scene.cluster.create_key(second, scene.cluster.key_makers[-1])
+    scene.cluster.hsms[third].keys[label] = scene.cluster.hsms[second].keys[label]
+    scene.cluster.record(third)
+
+
+@pytest.mark.parametrize(
+    "events", [(recovers, heals), (others_get_key_of_kms, PAUSE, recovers)], ids=["copied", "outgrown"]
+)
+def test_equal_counts_after_a_recovery_show_neither_a_loss_nor_a_copy(events):
+    with playing("key store", gets_new_key, PAUSE, is_dead, PAUSE, status, *events, waits(DAY), is_checked) as scene:
+        refused = scene.run(f"hsm replace {scene.faulty} --dry-run")
+        assert refused.code == ExitCode.CONFLICT
+        assert "would destroy" not in refused.out
+        assert "--allow-last-copy" in refused.out
+        assert scene.run(f"hsm replace {scene.faulty} --allow-last-copy known {CONFIRM}").code == ExitCode.OK
+
+
+def test_waiting_is_not_called_enough_for_a_dead_hsm_without_counts():
+    with playing("plain", gets_new_user, PAUSE, is_dead, loses_its_counts, PAUSE) as scene:
+        advice = status(scene)
+        assert "You can also wait" not in advice
+        assert "the counts do not show whether a key or user would be lost" in advice
 
 
 def all_are_replaced(scene):
@@ -270,7 +302,7 @@ def test_unread_counts_end_nothing():
 def test_waiting_is_not_called_enough_while_the_counts_are_unread():
     with playing("plain", is_degraded) as scene:
         scene.cloud.obstacles.add("metrics denied")
-        assert "the counts do not show whether a key would be lost" in status(scene)
+        assert "the counts do not show whether a key or user would be lost" in status(scene)
 
 
 @pytest.mark.parametrize("end", [PAUSE, is_dead])

@@ -168,7 +168,13 @@ class LeavingHsm:
         hsm_id = self.hsm_id
         owners = self.decision.unlisted_owners
         of_owners = f" of {owner_names(owners)}" if owners and self._is_surplus_unlisted else ""
-        if self.extra_keys:
+        if self.extra_keys and self.has_equal_counts and not self.has_failed:
+            says = (
+                f"{hsm_id} counted {pluralize(self.extra_keys, 'more key')} than the others when it had failed. "
+                "The counts are equal now, but a key that it missed meanwhile would explain that too"
+            )
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True, is_out_of_reach=True)
+        elif self.extra_keys:
             says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
         elif self._is_ahead:
