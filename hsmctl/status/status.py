@@ -332,7 +332,7 @@ class StatusChecks(Service):
         clusters = self.watched(self._read_clusters(cluster_ids), options)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids and (names or not options.skips_missing):
-            raise _not_found(missing_ids, [self.plane.region])
+            raise MissingClusters(missing_ids, [self.plane.region])
         return clusters
 
     def watched(self, listed: list[Cluster], options: StatusOptions) -> list[Cluster]:
@@ -450,9 +450,13 @@ class StatusChecks(Service):
             raise Unreachable(str(path), error.strerror or str(error), Command("config check", cluster=None)) from error
 
 
-def _not_found(cluster_ids: set[str], regions: Sequence[str]) -> Conflict:
-    what = f"{', '.join(sorted(cluster_ids))} not found"
-    return Conflict(what, f"not in {list_names(regions)}", Command("cluster list", cluster=None))
+class MissingClusters(Conflict):
+    """AWS has answered, and none of the regions has these clusters."""
+
+    def __init__(self, cluster_ids: set[str], regions: Sequence[str]) -> None:
+        what = f"{', '.join(sorted(cluster_ids))} not found"
+        super().__init__(what, f"not in {list_names(regions)}", Command("cluster list", cluster=None))
+        self.cluster_ids = cluster_ids
 
 
 def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
@@ -566,7 +570,7 @@ def _with_missing_clusters(result: RegionStatus, results: Sequence[RegionStatus]
     missing_ids = {*result.region.expected_ids} - found_ids
     if not missing_ids or result is not of_context[0] or any(other.error for other in of_context):
         return result
-    error = _not_found(missing_ids, [other.region.name for other in of_context])
+    error = MissingClusters(missing_ids, [other.region.name for other in of_context])
     if not found_ids:
         return replace(result, outcome=Failed(error))
     return replace(result, unfinished=(*result.unfinished, unread_work("the setting clusters", error)))
