@@ -3,6 +3,8 @@
 from datetime import timedelta
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ec
+from support.forked_runs import shell
 from support.initialization.certificates import root
 from support.world import NOW, three_hsms
 
@@ -56,3 +58,29 @@ def test_an_intermediate_ca_is_not_registered_without_its_chain(tmp_path, pem):
 def test_a_chain_may_begin_at_either_end(tmp_path, pem):
     (tmp_path / "ca.pem").write_text(pem)
     assert CHECKER.read_anchor(f"{tmp_path}/ca.pem") == pem
+
+
+@pytest.mark.parametrize(
+    ("pem", "why"),
+    [
+        (ROOT.pem * 20, "can have at most"),
+        (root("host", NOW, ca=False).pem, "not a CA certificate"),
+        (root("other curve", NOW, ec.generate_private_key(ec.BrainpoolP256R1())).pem, "CloudHSM accepts EC"),
+    ],
+    ids=["too long", "no CA", "another curve"],
+)
+def test_a_trust_anchor_that_cloudhsm_would_refuse_is_not_read(tmp_path, pem, why):
+    (tmp_path / "ca.pem").write_text(pem)
+    with pytest.raises(UsageError, match=why):
+        CHECKER.read_anchor(f"{tmp_path}/ca.pem")
+
+
+def test_a_client_certificate_of_another_ca_is_refused():
+    with pytest.raises(Conflict, match="not issued by a registered trust anchor"):
+        CHECKER.check(LEAF + CHAIN, [root("other", NOW).pem], NOW)
+
+
+def test_a_client_certificate_with_a_weak_signature_is_refused():
+    pem = shell("openssl req -x509 -sha1 -nodes -keyout /dev/null -subj /CN=app -newkey rsa:2048").stdout
+    with pytest.raises(Conflict, match="weak signature"):
+        CHECKER.check(pem, [pem], NOW)

@@ -248,3 +248,27 @@ def test_fix_writes_no_addresses_on_a_host_where_another_component_has_a_tunnel(
     ran = hsmctl(made, "client", "fix", "app1", folder=tmp_path)
     assert "cli connects through a tunnel" in ran.err
     assert made.clients.hosts["app1"] == ("127.0.0.1",)
+
+
+@pytest.mark.parametrize(("fault", "value"), [("retry", "off"), ("mode", 0o666)])
+def test_another_fault_of_a_component_does_not_hide_that_its_certificate_expires(fault, value):
+    made = world()
+    made.clients.shown["app1"] = "/c"
+    made.clients.files["/c"] = certificates.root("client", NOW, days=(-1, 5)).pem
+    setattr(made.clients, fault, value)
+    rows = hsmctl(made, "client", "check", "app1", "-o", "json").document["data"]["findings"]
+    assert [row["component"] for row in rows if "client certificate expires" in row["says"]] == ["cli", "pkcs11"]
+
+
+def test_another_fault_of_cloudhsm_cli_is_not_given_as_the_cause_of_a_failed_connection():
+    made = world()
+    made.clients.mode = 0o666
+    made.consoles.cluster.down["app1"] = Unreachable("cloudhsm-cli", "HSM is disconnected")
+    assert "cannot connect: HSM is disconnected" in hsmctl(made, "client", "check", "app1").out
+
+
+def test_another_fault_of_cloudhsm_cli_is_not_taken_for_a_missing_address():
+    made = world()
+    made.clients.retry = "off"
+    made.consoles.cluster.connected.pop()
+    assert f"next: hsmctl net probe {CLUSTER} --client app1" in hsmctl(made, "client", "check", "app1").out

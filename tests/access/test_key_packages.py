@@ -106,3 +106,10 @@ def test_packages_that_cannot_be_loaded_lead_to_fapolicyd(world, tmp_path):
     world.clients.python = lambda *_: world.clients.host_python
     ran = hsmctl(world, "client", "fix", "app1", "--packages-only", "--wheels", str(tmp_path), folder=tmp_path)
     assert "where fapolicyd runs" in ran.err
+
+
+def test_a_host_that_has_the_packages_gets_no_plan(world, tmp_path):
+    world.clients.host_python = STOCK_PYTHON
+    ran = hsmctl(world, "client", "fix", "app1", "--packages-only", folder=tmp_path)
+    assert "python-pkcs11 is installed on app1" in ran.err
+    assert ran.code == ExitCode.CONFLICT

@@ -313,3 +313,12 @@ def test_without_a_client_host_the_activation_is_handed_over(tmp_path: Path, wor
     assert ran.code == 5
     assert says in ran.out + ran.err
     assert ("somebody" in ran.out + ran.err) is bool(says)
+
+
+def test_no_plan_saves_a_password_in_a_place_that_has_one(tmp_path: Path) -> None:
+    _, connection, _ = prepared(tmp_path)
+    (tmp_path / "anna").touch(0o600)
+    (tmp_path / "anna").write_text("The-earlier-one-7")
+    sinks = (f"file:{tmp_path}/admin", f"file:{tmp_path}/anna")
+    with pytest.raises(Conflict):
+        connection.use(Activations).plan(connection.account.cluster_or_only(None), *sinks, "anna")

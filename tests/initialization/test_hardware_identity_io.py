@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from zipfile import ZipFile
+from zipfile import ZIP_DEFLATED, ZipFile
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -205,3 +205,11 @@ def test_a_root_that_cannot_be_read_is_a_usage_error(tmp_path: Path) -> None:
     nothing = tmp_path / "nothing.pem"
     with pytest.raises(UsageError, match=r"nothing\.pem: cannot be read"):
         HardwareVerifier(aws_root=nothing, manufacturer_root=nothing, clock=FakeClock()).verify(SHOWN)
+
+
+def test_an_archive_of_roots_that_unpacks_to_more_than_a_mebibyte_is_refused(tmp_path):
+    verifier = identity(tmp_path)
+    with ZipFile(tmp_path / "manufacturer.pem", "w", ZIP_DEFLATED) as archive:
+        archive.writestr("manual.txt", bytes(2 << 20))
+    with pytest.raises(UsageError, match="larger than 1 MiB"):
+        verifier.verify(SHOWN)

@@ -5,13 +5,26 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.initialization.initialization_world import AWS, HARDWARE, MANUFACTURER, SHOWN, Estate, with_hsm
-from support.world import CLUSTER, three_hsms
+from support.initialization.certificates import csr
+from support.initialization.initialization_world import (
+    AWS,
+    CUSTOMER,
+    HARDWARE,
+    MANUFACTURER,
+    OTHER_KEY,
+    OURS,
+    SHOWN,
+    STRANGER,
+    Estate,
+    with_hsm,
+)
+from support.world import CLUSTER, NOW, three_hsms
 
-from hsmctl.aws.cluster import ClusterState
-from hsmctl.base.errors import Conflict, UsageError
+from hsmctl.aws.cluster import Certificates, ClusterState, HsmState
+from hsmctl.base.errors import Conflict, Denied, UsageError
+from hsmctl.change.rules.operation import OperationFailed
 from hsmctl.cluster.rules.initialization import CaChoice, CaKind, HardwareCheck, check_may_submit
-from hsmctl.state.rules.initialization import Initialization
+from hsmctl.state.rules.initialization import ANCHOR, Initialization
 
 UNINITIALIZED = replace(three_hsms(), state=ClusterState.UNINITIALIZED)
 SIGNED = Initialization(
@@ -58,3 +71,77 @@ def test_the_hardware_chain_is_not_taken_as_the_customers_ca(tmp_path, anchor):
     estate.service().verify(estate.cluster(), HardwareCheck())
     with pytest.raises(Conflict, match="hardware chain"):
         estate.service().sign(estate.cluster(), choice)
+
+
+@pytest.fixture
+def signed(tmp_path):
+    """A cluster whose hardware is verified, and whose CSR is signed."""
+    estate = Estate(tmp_path, with_hsm())
+    estate.service().verify(estate.cluster(), HardwareCheck())
+    estate.service().sign(estate.cluster(), OURS)
+    return estate
+
+
+def test_a_stored_certificate_is_checked_again_before_it_is_submitted(signed):
+    signed.connected(signed.journal()).initializations.keep(CLUSTER, {ANCHOR: STRANGER.pem})
+    with pytest.raises(Conflict):
+        signed.service().plan_submit(signed.cluster())
+
+
+def test_nothing_is_submitted_if_a_stored_certificate_was_deleted(signed):
+    (anchor_file,) = signed.folder.rglob(ANCHOR)
+    anchor_file.unlink()
+    with pytest.raises(Conflict, match="was deleted from the state folder"):
+        signed.service().plan_submit(signed.cluster())
+
+
+def test_no_plan_is_made_for_a_certificate_of_another_csr(tmp_path):
+    estate = Estate(tmp_path, with_hsm())
+    (tmp_path / "anchor.pem").write_text(CUSTOMER.pem)
+    (tmp_path / "signed.pem").write_text(CUSTOMER.sign(csr(OTHER_KEY), NOW))
+    choice = CaChoice(ca=CaKind.OFFLINE, anchor=f"{tmp_path}/anchor.pem", signed=f"{tmp_path}/signed.pem")
+    with pytest.raises(Conflict):
+        estate.service().plan(estate.cluster(), choice, HardwareCheck())
+
+
+def test_no_plan_is_made_for_hardware_of_another_manufacturer(tmp_path):
+    estate = Estate(tmp_path, with_hsm(), roots=(AWS, STRANGER))
+    with pytest.raises(Denied):
+        estate.service().plan(estate.cluster(), OURS, HardwareCheck())
+
+
+def test_a_fetched_csr_is_not_replaced_unasked(tmp_path):
+    estate = Estate(tmp_path, with_hsm())
+    estate.service().fetch(estate.cluster())
+    estate.plane.shown = replace(SHOWN, csr=csr(OTHER_KEY))
+    with pytest.raises(Conflict, match="has changed since it was fetched"):
+        estate.service().fetch(estate.cluster())
+
+
+def test_a_restart_without_a_csr_is_refused(tmp_path):
+    estate = Estate(tmp_path)
+    with pytest.raises(Conflict, match="has no CSR"):
+        estate.service().fetch(estate.cluster(), restart=True)
+
+
+def fail_first_hsm(estate):
+    cluster = estate.plane.held[CLUSTER]
+    failed = replace(cluster.hsms[0], state=HsmState.DEGRADED, message="HSM creation failed")
+    estate.plane.held[CLUSTER] = replace(cluster, hsms=(failed,))
+    estate.plane.shown = Certificates()
+
+
+def test_a_restart_names_a_first_hsm_that_has_failed(tmp_path):
+    estate = Estate(tmp_path, with_hsm())
+    fail_first_hsm(estate)
+    with pytest.raises(OperationFailed, match="creation failed"):
+        estate.service().fetch(estate.cluster(), restart=True)
+
+
+def test_the_wait_for_the_csr_ends_if_the_first_hsm_has_failed(tmp_path):
+    estate = Estate(tmp_path, with_hsm())
+    plan = estate.service().plan(estate.cluster(), OURS, HardwareCheck())
+    fail_first_hsm(estate)
+    journal = estate.journal()
+    with pytest.raises(OperationFailed, match="creation failed"):
+        list(estate.operations(journal).apply(plan, estate.playbook(journal)))

@@ -467,3 +467,8 @@ def test_a_restore_gets_a_host_with_a_deleted_clusters_addresses(original: Regio
 def test_a_host_name_and_an_address_that_a_parked_cluster_may_have_had_are_not_abandoned():
     assert not are_abandoned(["hsm.internal"], ["10.0.0.0/24"], [])
     assert not are_abandoned(OTHER, ["10.0.0.0/24"], [replace(world.three_hsms(), hsms=())])
+
+
+def test_a_free_host_that_the_context_gives_to_another_cluster_is_left_alone(region: Region) -> None:
+    context = replace(WITH_HOSTS, cluster={"billing": ClusterEntry(clients=("app2",))})
+    assert region.planned_hosts(*UP, context=context) == {"app1", "app3"}
