@@ -13,6 +13,8 @@ LONGEST = (
     "test_advice.py",
     "test_acceptance_killed.py",
     "test_acceptance_assumptions.py",
+    "test_acceptance_failures.py",
+    "test_acceptance_outages.py",
     "test_busy_lab.py",
     "test_routine_on_busy_lab.py",
     "test_scheduled_on_busy_lab.py",
