@@ -328,6 +328,8 @@ def _add_client(document: Document, plan: NetworkPlan) -> None:
     document["Instances"].append(
         {
             "InstanceId": plan.client_name,
+            "InstanceType": "t3.micro",
+            "PrivateIpAddress": plan.client_address,
             "State": {"Name": "running"},
             "PlatformDetails": "Linux/UNIX",
             "Tags": [{"Key": "Name", "Value": host_name(plan.host)}],

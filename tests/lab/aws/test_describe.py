@@ -216,6 +216,14 @@ def test_a_subnet_that_was_created_in_the_labs_vpc_is_listed(wire: Wire) -> None
         wire.answer_beside = ""
 
 
+def test_a_client_host_has_a_type_and_an_address(wire: Wire) -> None:
+    place = plan(Topology.SAME_VPC)
+    wire.document = healthy_network(place)
+    (reservation,) = wire.client("ec2").describe_instances(InstanceIds=[place.client_name])["Reservations"]
+    assert reservation["Instances"][0]["InstanceType"] == "t3.micro"
+    assert reservation["Instances"][0]["PrivateIpAddress"] == place.client_address
+
+
 def test_direct_connect_is_only_in_its_region(wire: Wire) -> None:
     wire.document = healthy_network(plan(Topology.DX))
     here = wire.client("directconnect").describe_virtual_interfaces()["virtualInterfaces"]
