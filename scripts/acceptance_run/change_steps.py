@@ -167,12 +167,15 @@ def _order_at_old_address(trial: Trial) -> None:
 def _judge_orders(trial: Trial, *, has_asked: bool) -> None:
     """Note whether AWS gave old addresses back, and created both HSMs at once.
 
-    New addresses refute the assumption only if an old one was asked for, by hsmctl (`has_asked`) or by a plain call.
+    New addresses refute the assumption only if an old one was asked for, by hsmctl (`has_asked`) or by a plain call,
+    and AWS has created an HSM in that AZ.
     """
     addresses = {hsm["EniIp"] for hsm in trial.hsms()}
     reused = len(addresses & {hsm["EniIp"] for hsm in trial.parked_hsms})
     says = f"{reused} of {len(addresses)} new HSMs got the address of a deleted one"
-    is_decided = reused or has_asked or trial.has_asked_for_address
+    zones = {hsm["AvailabilityZone"] for hsm in trial.hsms()}
+    is_zone_usable = any(hsm["AvailabilityZone"] in zones for hsm in trial.parked_hsms[:1])
+    is_decided = reused or (is_zone_usable and (has_asked or trial.has_asked_for_address))
     trial.findings.add("old-address", says, holds=reused > 0 if is_decided else None)
     if trial.watch.most_in_creation > 1:
         trial.findings.add("parallel-hsms", "AWS created two HSMs at once", holds=True)

@@ -12,7 +12,7 @@ from cryptography import x509
 from acceptance_run import plain_aws, plain_host
 from acceptance_run.errors import StepFailed
 from acceptance_run.record import TAG
-from acceptance_run.trial import ANY_CODE, CA, CLIENT, Trial, command_failure
+from acceptance_run.trial import ANY_RESULT, CA, CLIENT, Trial, command_failure
 
 OWN_CA = f"--ca-key ca.key --ca-cert {CA} --ca-passphrase-file ca.passphrase"
 _HARDWARE = ("AwsHardwareCertificate", "ManufacturerHardwareCertificate")
@@ -27,7 +27,7 @@ def install_packages(trial: Trial, options: str = "") -> None:
     if trial.is_retry:
         trial.abandon_operations()
     line = f"client fix {CLIENT} --packages-only {options}"
-    ended = trial.hsmctl(line, ANY_CODE)
+    ended = trial.hsmctl(line, ANY_RESULT)
     if ended.code and "nothing to change" not in ended.errors:
         raise command_failure(line, ended)
 
@@ -38,7 +38,7 @@ def create_first_hsm(trial: Trial) -> None:
         return
     trial.require_room(hsms=1)
     line = f"{cluster_up(trial)} --trust-anchor {CA} --confirm {trial.record.cluster_name}"
-    ended = trial.hsmctl(line, ANY_CODE)
+    ended = trial.hsmctl(line, ANY_RESULT)
     trial.seen["exit_code"] = ended.code
     if not _has_csr(trial):
         raise command_failure(line, ended)

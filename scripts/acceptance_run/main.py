@@ -105,6 +105,7 @@ def _run(base: Path, site: Site, lock: int, confirm: Confirm) -> Exit:
         say(line)
     if not confirm("create", "begin"):
         raise Refused("nothing was created")
+    trial.watch.start_clock()
     try:
         preflight.check_host(trial)  # the question may have waited for long
         trial.host.save_configuration()

@@ -6,13 +6,12 @@ from collections.abc import Callable, Sequence
 
 from botocore.exceptions import ClientError
 
-from acceptance_run.account import AWS_ERRORS, Row, error_code, hsms_of, is_outage, may_have_arrived
+from acceptance_run.account import AWS_ERRORS, Row, error_code, hsms_of, is_denial, is_outage, may_have_arrived
 from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.record import TAG
 from acceptance_run.trial import CA, Trial
 from acceptance_run.waiting import MINUTE
 
-_REFUSED = "CloudHsmInvalidRequestException"
 _APPEAR_SECONDS = 2 * MINUTE
 """How long an order whose answer was lost may take to appear in DescribeClusters."""
 _INTERFACE_SECONDS = 10 * MINUTE
@@ -80,19 +79,13 @@ def scale(trial: Trial, count: int, *, replacing: str = "") -> None:
     trial.wait_for_hsms(count)
 
 
-def order_at_address(trial: Trial, deleted_hsm: Row) -> bool:
-    """Order an HSM at the address of a deleted one, and return whether AWS accepts that."""
+def order_at_address(trial: Trial, deleted_hsm: Row) -> None:
+    """Order an HSM at the address of a deleted one, if AWS accepts that."""
     for _ in trial.attempts(_INTERFACE_SECONDS):
         if not trial.account.interfaces("network-interface-id", deleted_hsm["EniId"]):
             break
     trial.require_room(hsms=len(trial.hsms()) + 1)
-    try:
-        _order_hsm(trial, AvailabilityZone=deleted_hsm["AvailabilityZone"], IpAddress=deleted_hsm["EniIp"])
-    except ClientError as error:
-        if error_code(error) != _REFUSED:
-            raise
-        return False
-    return True
+    _try_to_order_hsm(trial, AvailabilityZone=deleted_hsm["AvailabilityZone"], IpAddress=deleted_hsm["EniIp"])
 
 
 def order_cluster(trial: Trial, **request: object) -> None:
@@ -138,15 +131,20 @@ def _delete_hsms(trial: Trial, hsms: Sequence[Row]) -> None:
 def _order_hsm_in_any_zone(trial: Trial, used_zones: Sequence[str]) -> None:
     """Prefer the AZ with the fewest HSMs. One that AWS refuses must not end the run."""
     *preferred_zones, last_zone = sorted(sorted(trial.cluster()["SubnetMapping"]), key=used_zones.count)
-    for zone in preferred_zones:
-        try:
-            _order_hsm(trial, AvailabilityZone=zone)
-        except ClientError as error:
-            if error_code(error) != _REFUSED:
-                raise
-        else:
-            return
-    _order_hsm(trial, AvailabilityZone=last_zone)
+    if not any(_try_to_order_hsm(trial, AvailabilityZone=zone) for zone in preferred_zones):
+        _order_hsm(trial, AvailabilityZone=last_zone)
+
+
+def _try_to_order_hsm(trial: Trial, **request: object) -> bool:
+    """Return whether AWS accepts the order. It does not document the codes for a full AZ or an address in use."""
+    try:
+        _order_hsm(trial, **request)
+    except ClientError as error:
+        if is_outage(error) or is_denial(error):
+            raise
+        trial.seen["order_refused_with"] = error_code(error)
+        return False
+    return True
 
 
 def _order_hsm(trial: Trial, **request: object) -> None:

@@ -30,7 +30,8 @@ MESSAGE = "config.toml"
 """The file that is signed and encrypted. Any will do."""
 USER_PASSWORD = "user.password"  # noqa: S105 - the name of a file
 ADMIN_PASSWORD = "admin.password"  # noqa: S105
-ANY_CODE = range(-64, 256)
+ANY_RESULT = range(ExitCode.BUG)
+"""Every exit code but those of a crash, a signal and a timeout."""
 STATE_SECONDS = 30 * MINUTE
 """How long AWS may take to reach a state."""
 _COMMAND_SECONDS = 90 * MINUTE
@@ -97,9 +98,9 @@ class Trial:
         return ended
 
     def ask_hsmctl(self, line: str) -> Ended:
-        """Run a command of which every exit code is a result. Raise ConnectionLost if an outage may have caused it."""
+        """Run a command whose refusal is a result too. Raise ConnectionLost if an outage may have caused it."""
         outages_before = self.outages.count
-        ended = self.hsmctl(line, ANY_CODE)
+        ended = self.hsmctl(line, ANY_RESULT)
         self.outages.wait()
         if self.outages.count != outages_before:
             raise ConnectionLost(f"hsmctl {_verb(line)} ran during an outage")
@@ -162,7 +163,8 @@ class Trial:
     def cli(self, line: str) -> Any:  # noqa: ANN401
         """Return the data of a plain cloudhsm-cli's answer to the crypto user.
 
-        A first login that is refused is not tried again, because a locked user would fail the other steps too.
+        A refused password is not tried again, because a locked user would fail the other steps too. Before the first
+        login, any refusal but an outage may mean that.
         """
         if self._is_login_refused:
             raise StepSkipped("a plain cloudhsm-cli cannot log in")
@@ -170,7 +172,8 @@ class Trial:
         answer = self.host.cli(line, f"{USER}:{password}")
         if answer["error_code"]:
             message = str(answer.get("data"))
-            self._is_login_refused = not self.has_logged_in and not cli_messages.is_outage(message)
+            is_wrong_password = bool(cli_messages.WRONG_PASSWORD.search(message))
+            self._is_login_refused = is_wrong_password or not (self.has_logged_in or cli_messages.is_outage(message))
             raise StepFailed(f"cloudhsm-cli refused {line.partition(' -')[0]}", message)
         self.has_logged_in = True
         return answer["data"]

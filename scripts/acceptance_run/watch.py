@@ -33,6 +33,10 @@ class Watch:
         """How often `guard` has met an outage."""
         self._is_lost = False
 
+    def start_clock(self) -> None:
+        """Count the run's hours from now, however long its owner has thought about the price."""
+        self._began = time.monotonic()
+
     def look(self) -> list[Row]:
         """Return the run's clusters, in the order of their creation."""
         own = self._account.own_clusters(self._record, self._account.clusters())

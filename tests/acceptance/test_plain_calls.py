@@ -1,11 +1,12 @@
 """What scripts/acceptance does in place of hsmctl buys only what is missing, and spares other clusters."""
 
 import pytest
-from botocore.exceptions import ConnectionClosedError, EndpointConnectionError
+from botocore.exceptions import ClientError, ConnectionClosedError, EndpointConnectionError
 from support.acceptance.made_up import refusal
 
 from acceptance_run import change_steps, check_steps, plain_aws, plain_host
 from acceptance_run.errors import ConnectionLost, StepFailed, StepSkipped
+from acceptance_run.findings import Verdict
 from acceptance_run.programs import Ended
 
 NO_ANSWER = ConnectionClosedError(endpoint_url="http://127.0.0.1:1")
@@ -64,14 +65,35 @@ def test_the_old_hsm_stays_if_aws_cannot_create_the_new_one(trial):
     assert trial.account.sent == ["create_hsm"]
 
 
-def test_an_az_that_aws_refuses_is_left_for_the_other(trial):
-    def refuse_a(request):
+def refuse_zone_a(trial, code):
+    def refuse(request):
         if request["AvailabilityZone"] == "a":
-            raise refusal()
+            raise refusal(code)
 
-    trial.account.before_order = refuse_a
+    trial.account.before_order = refuse
+
+
+@pytest.mark.parametrize("code", ["CloudHsmInvalidRequestException", "CloudHsmServiceException"])
+def test_an_az_that_aws_refuses_is_left_for_the_other(trial, code):
+    refuse_zone_a(trial, code)
     change_steps.replace_hsm_plainly(trial)
     assert [hsm["AvailabilityZone"] for hsm in trial.hsms()] == ["b", "b"]
+    assert trial.seen["order_refused_with"] == code
+
+
+@pytest.mark.parametrize("code", ["ThrottlingException", "CloudHsmAccessDeniedException"])
+def test_an_outage_or_a_denial_says_nothing_about_the_az(trial, code):
+    refuse_zone_a(trial, code)
+    with pytest.raises(ClientError):
+        change_steps.replace_hsm_plainly(trial)
+    assert trial.account.sent == []
+
+
+def test_a_full_az_says_nothing_about_its_old_address(trial):
+    change_steps.park_plainly(trial)
+    refuse_zone_a(trial, "CloudHsmServiceException")
+    change_steps.bring_back_plainly(trial)
+    assert trial.findings.decisive("old-address").verdict is Verdict.NOT_TESTED
 
 
 @pytest.mark.parametrize("error", [NO_ANSWER, refusal("CloudHsmInternalFailureException", 500)])
@@ -156,6 +178,25 @@ def test_a_refused_first_login_is_not_tried_again(trial):
     with pytest.raises(StepSkipped):
         trial.cli("key list")
     assert len(pins) == 1
+
+
+def test_a_password_that_no_longer_works_is_not_tried_again(trial):
+    trial.cli("key list")
+    trial.host.answer = lambda line, pin: {"error_code": 1, "data": "Incorrect authentication credentials"}
+    with pytest.raises(StepFailed):
+        trial.cli("key list")
+    with pytest.raises(StepSkipped):
+        trial.cli("key list")
+
+
+@pytest.mark.parametrize(("has_logged_in", "message"), [(True, "Key not found"), (False, "The connection was lost")])
+def test_another_refusal_does_not_end_the_logins(trial, has_logged_in, message):
+    trial.has_logged_in = has_logged_in
+    answers = [{"error_code": 0, "data": "listed"}, {"error_code": 1, "data": message}]
+    trial.host.answer = lambda line, pin: answers.pop()
+    with pytest.raises(StepFailed):
+        trial.cli("key list")
+    assert trial.cli("key list") == "listed"
 
 
 def test_a_change_is_made_but_does_not_pass_if_the_keys_cannot_be_listed(trial):

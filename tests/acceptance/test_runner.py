@@ -11,11 +11,11 @@ import pytest
 from botocore.exceptions import EndpointConnectionError
 from support.acceptance.made_up import refusal
 
-from acceptance_run import change_steps, steps
+from acceptance_run import change_steps, key_steps, steps
 from acceptance_run.clean_up import CleanUp
 from acceptance_run.errors import OverLimit, OwnerStopped, StepFailed
 from acceptance_run.findings import Verdict
-from acceptance_run.programs import Ended
+from acceptance_run.programs import TIMED_OUT, Ended
 from acceptance_run.report import build_report
 from acceptance_run.runner import Runner
 from acceptance_run.steps import Step
@@ -125,6 +125,19 @@ def test_a_single_service_is_waited_for_only_for_minutes(trial, time, seconds, o
 
     assert run(trial, Step("metrics", read_metrics))["metrics"].outcome == outcome
     assert time.now < 300
+
+
+def test_the_six_hours_begin_when_the_owner_agrees(trial, time):
+    time.sleep(24 * HOUR)
+    trial.watch.start_clock()
+    trial.watch.guard()
+    assert trial.watch.hours() == 0
+
+
+@pytest.mark.parametrize(("code", "outcome"), [(7, "passed"), (70, "failed"), (-11, "failed"), (TIMED_OUT, "failed")])
+def test_a_crash_is_not_taken_for_a_refusal(trial, code, outcome):
+    trial.programs.answer = lambda line: Ended(code, b"", "")
+    assert run(trial, Step("ml-dsa", key_steps.try_ml_dsa))["ml-dsa"].outcome == outcome
 
 
 def test_a_denial_is_no_outage(trial, time):
