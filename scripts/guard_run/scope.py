@@ -1,4 +1,4 @@
-"""Names the code that deletes, changes keys or users, stores secrets or trusts a host, and the tests of that code."""
+"""Names the code in which a missing guard does the most harm, and the tests of that code."""
 
 GUARDED = (
     # deletes
@@ -60,6 +60,24 @@ GUARDED = (
     "host/io/ssh_certificate.py",
     "host/io/ssh_host_key.py",
     "host/io/trusted_ca.py",
+    # initializes a cluster
+    "initialization/**/*.py",
+    # sets up an integration
+    "integration/*.py",
+    "integration/commands/*.py",
+    "integration/io/certificates.py",
+    "integration/io/renewals.py",
+    "integration/rules/*.py",
+    # sets up or checks a client
+    "access/ca_files.py",
+    "access/client_*.py",
+    "access/io/client_certificate.py",
+    "access/key_packages.py",
+    "access/library_start.py",
+    "access/reach_check.py",
+    "host/io/tls_files.py",
+    "host/library_check.py",
+    "host/rules/client_check.py",
 )
 """Patterns below hsmctl/. Add no guard that protects this machine, such as the refusal to replace /dev/null."""
 
@@ -70,17 +88,20 @@ TESTS = (
     "tests/cli/test_read_only.py",
     "tests/cli/test_scripts.py",
     "tests/cluster",
-    "tests/guards",
     "tests/host",
+    "tests/initialization",
+    "tests/integration",
     "tests/key",
     "tests/kms",
     "tests/model/test_changes_beside_aws.py",
     "tests/model/test_disturbed_repairs.py",
     "tests/model/test_failed_orders.py",
+    "tests/model/test_failures_of_hosts.py",
     "tests/model/test_parking_beside_aws.py",
     "tests/model/test_repairs_beside_aws.py",
     "tests/recovery",
     "tests/state/test_operations.py",
+    "tests/status/test_client_problems.py",
     "tests/sync/checking/test_watch_diff_hold_commands.py",
     "tests/sync/removing",
     "tests/sync/repairing",

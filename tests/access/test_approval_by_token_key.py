@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -14,9 +15,15 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from support.access.approval_files import write_bundle
+from support.changes.meanwhile import connect
+from support.changes.ordinary_world import WITH_TOKEN, usable
 from support.key.key_token import TokenWorld
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.key.admin_login.signing_keys import SigningKeyOpener
+from hsmctl.key.using.certificates import KeyCertificates
+
+pytest_plugins = ["support.changes.fixtures"]
 
 
 @pytest.fixture(scope="module")
@@ -59,3 +66,12 @@ def test_other_keys_and_tokens_are_refused(world: TokenWorld) -> None:
     assert sign(world, bundle, "pkcs11:token=beta;object=approval")[0] == ExitCode.CONFLICT
     assert sign(world, bundle, "pkcs11:token=alpha;object=nowhere")[0] == ExitCode.CONFLICT
     assert json.loads(bundle.read_text())["token"]["signatures"] == []
+
+
+@pytest.mark.extended
+def test_a_key_of_another_type_signs_no_approval(scene_world, monkeypatch):
+    key = replace(usable("signer"), key_type="ML-DSA")
+    monkeypatch.setattr(KeyCertificates, "find_key_pair", lambda *_, **__: (key, ""))
+    scene_world.context = WITH_TOKEN
+    with pytest.raises(UsageError, match="not an RSA or EC key"):
+        connect(scene_world).use(SigningKeyOpener).open("pkcs11:token=dev;object=signer", pytest.fail)

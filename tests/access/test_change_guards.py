@@ -6,15 +6,19 @@ from dataclasses import replace
 
 import pytest
 from support.access.approval_files import write_key
+from support.changes import scenes
+from support.changes.meanwhile import Pause, happen, race
+from support.changes.scenes import END, run
 from support.cluster.plan_world import STORE
 from support.command_run import hsmctl
-from support.host.memory_clients import MemoryConsoles, Stored
+from support.host.memory_clients import MemoryConsoles, MemorySession, Stored
 from support.initialization import certificates
 from support.world import CLUSTER, HSMS, NOW, World
 
-from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
+from hsmctl.base.errors import Denied, DeviceError, ExitCode, Unreachable
 from hsmctl.host.rules.mtls import MtlsEnforcement
 
+pytest_plugins = ["support.changes.fixtures"]
 CONFIRM = ("--confirm", CLUSTER[-6:])
 ALICE = Stored("crypto-user", "her password")
 ALICE_AS_TYPED = Stored("crypto-user", "correct horse")
@@ -276,3 +280,39 @@ def test_a_new_quorum_that_one_admin_can_undo_gets_a_warning(world, service, val
     world.cluster.values["quorum"] = quorum_value
     ran = world.run("quorum", "set", service, value, "--bundle", world.folder / "approve.json", "--dry-run")
     assert (ran.code, "a single admin can undo this" in ran.out + ran.err) == (ExitCode.OK, warned)
+
+
+@pytest.mark.extended
+def test_a_password_stays_if_another_user_has_come_to_read_it(scene_world):
+    scene_world.context = replace(scene_world.context, passwords=dict(scene_world.context.passwords))
+    places = scene_world.context.passwords
+    before = scene_world.consoles.cluster.users[HSMS[0]]["ann"]
+    ran = race(
+        scene_world, f"user change-password ann {END}", "change-password", lambda _: places.update(bob=places["ann"])
+    )
+    assert "the password of bob is also read" in ran.err
+    assert scene_world.consoles.cluster.users[HSMS[0]]["ann"] == before
+
+
+def failing(error):
+    def fail(*_, **__):
+        raise error
+
+    return fail
+
+
+@pytest.mark.extended
+def test_a_quorum_that_every_hsm_refuses_is_denied_and_not_partial(scene_world, monkeypatch):
+    scenes.quorum_of_two(scene_world)
+    monkeypatch.setattr(MemorySession, "set_quorum_value", failing(Denied("cloudhsm-cli", "refused")))
+    assert run(scene_world, f"quorum set cluster 2 {END}").code == ExitCode.DENIED
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("line", ["user unlock ann", "user mfa remove ann"])
+def test_a_password_is_not_set_if_its_place_was_emptied_after_the_plan(scene_world, line):
+    happen(scene_world, scenes._user("ann", role="admin", **({"failures": 5} if "unlock" in line else {"mfa": True})))
+    before = scene_world.consoles.cluster.users[HSMS[0]]["ann"]
+    ran = run(scene_world, f"{line} {END}", Pause(scene_world.stored.parameters.clear))
+    assert "no longer certain that it is the current one" in ran.err, ran.err
+    assert scene_world.consoles.cluster.users[HSMS[0]]["ann"] == before

@@ -7,8 +7,10 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from support.changes import scenes
+from support.changes.scenes import END, run
 from support.command_run import Ran, hsmctl
-from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsoles
+from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryConsoles
 from support.initialization import certificates
 from support.world import CLUSTER, HSMS, NOW, ZONES, World, hsm, lab_context
 
@@ -23,6 +25,7 @@ from hsmctl.host.rules.client_check import ClientConfiguration, ConfiguredCluste
 from hsmctl.host.rules.mtls import MtlsPolicy
 from hsmctl.token.rules.agent_host import NoPython
 
+pytest_plugins = ["support.changes.fixtures"]
 OLD_CA = certificates.root("old", NOW)
 NEW_CA = certificates.root("new", NOW)
 OLD = OLD_CA.below("app", NOW, ca=False).pem
@@ -443,3 +446,12 @@ def test_enforcing_only_names_a_key_that_the_login_cannot_read(world):
     ran = world.run(*ENFORCE)
     assert ran.code == ExitCode.OK
     assert "app3: the login cannot read /old.pem" in ran.out
+
+
+@pytest.mark.extended
+def test_mutual_tls_is_not_enforced_while_a_host_connects_to_no_hsm(scene_world, monkeypatch):
+    scenes.certificates_on_hosts(scene_world)
+    hsms = MemoryConsole.hsms
+    monkeypatch.setattr(MemoryConsole, "hsms", lambda console: () if console.host == "app2" else hsms(console))
+    assert "not connected to any HSM" in run(scene_world, f"mtls enforce --allow-sources test {END}").err
+    assert scene_world.consoles.cluster.enforced == "none"

@@ -4,17 +4,20 @@ from dataclasses import replace
 
 import pytest
 from support.access.vault import Vault
+from support.changes.meanwhile import connect
 from support.host.memory_clients import ADMIN_PASSWORD
 from support.world import CLUSTER
 
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.password_change import PasswordChanges
 from hsmctl.access.user import UserAccounts
-from hsmctl.base.errors import ExitCode, UsageError
+from hsmctl.base.errors import Conflict, ExitCode, UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.host.approval import AdminAccess
+from hsmctl.password.passwords import Passwords
 from hsmctl.password.rotation import FINGERPRINT, KEPT_IN, PasswordRotation, fingerprint
 
+pytest_plugins = ["support.changes.fixtures"]
 USER = "crypto_user"
 OLD = Secret(ADMIN_PASSWORD)
 NEW = Secret("The-new-one-1")
@@ -197,3 +200,16 @@ def test_a_pending_password_that_is_in_place_too_is_no_unfinished_change(tmp_pat
     vault.change(USER)
     vault.storage(USER).pending().put(vault.password(USER))
     assert vault.connect().use(PasswordRotation).find_step_that_set_pending(vault.storage(USER)) is None
+
+
+def test_the_copy_of_an_earlier_password_is_not_overwritten(scene_world):
+    connection = connect(scene_world)
+    rotation = connection.use(PasswordRotation)
+    storage = connection.use(Passwords).storage("secretsmanager:hsm/admin", "admin")
+    suffix = rotation.new_suffix()
+    list(rotation.keep(storage, suffix))
+    earlier = storage.read()
+    scene_world.stored.secrets["hsm/admin"]["AWSCURRENT"] = "A-later-one-8"
+    with pytest.raises(Conflict):
+        list(rotation.keep(storage, suffix))
+    assert storage.copy(suffix).read() == earlier

@@ -17,13 +17,16 @@ from botocore.exceptions import ClientError
 from keyring.backend import KeyringBackend
 from support import world
 from support.aws.memory_secrets import MemorySecrets
+from support.changes.meanwhile import connect
+from support.changes.scenes import run
 from support.command_run import hsmctl
+from support.world import CLUSTER, HSMS
 
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
 from hsmctl.aws.secret_formats import password_in, with_password
 from hsmctl.aws.secrets import AwsPassword
 from hsmctl.base.clock import SystemClock
-from hsmctl.base.errors import Denied, PinRefused, UsageError
+from hsmctl.base.errors import Conflict, Denied, PinRefused, UsageError
 from hsmctl.base.password_flaws import is_placeholder
 from hsmctl.base.private_files import write_private
 from hsmctl.base.secret import Secret, SecretCache, Source, SourceKind, aws_source, parse_source, read_secret
@@ -35,12 +38,13 @@ from hsmctl.base.settings.entries import TokenEntry
 from hsmctl.base.settings.keys import parse_key
 from hsmctl.base.settings.typed import typed_value
 from hsmctl.password.iam_statements import password_statements
-from hsmctl.password.io.storage import PasswordKeyring
-from hsmctl.password.passwords import new_password
+from hsmctl.password.io.storage import PasswordKeyring, _refuse_prompt, password_storage
+from hsmctl.password.passwords import FROM_CONTEXT, PLACEHOLDER, Passwords, new_password
 from hsmctl.token.io.pin_breaker import FileBreaker
 from hsmctl.token.login import Login
 from hsmctl.token.rules.replica import Replica
 
+pytest_plugins = ["support.changes.fixtures"]
 OWN = "111122223333"
 SECRET_ARN = f"arn:aws:secretsmanager:eu-west-1:{OWN}:secret:hsm/app"
 PARAMETER_ARN = f"arn:aws:ssm:eu-west-1:{OWN}:parameter/hsm/app"
@@ -339,3 +343,62 @@ def test_a_tokens_secret_is_compared_with_its_user_whatever_a_prompt_would_say()
     tokens = tuple(TokenEntry(name=name, module="/x.so", user="ops", password=aws_source("ssm:/ops")) for name in "ab")
     connection = outside.hsmctl(Context(name="p", tokens=tokens))
     assert connection.logins.get(connection.replicas.token("a")).password.reveal() == "s3cret-pw"
+
+
+@pytest.mark.extended
+def test_a_saved_password_is_never_asked_for():
+    with pytest.raises(UsageError, match="at a prompt"):
+        _refuse_prompt()
+
+
+def test_no_user_gets_a_password_that_reads_back_differently(scene_world):
+    create_secret = scene_world.stored.create_secret
+    scene_world.stored.create_secret = lambda **request: create_secret(**request | {"SecretString": "Of-a-colleague-7"})
+    ran = run(scene_world, "user create bob --role crypto-user --sink secretsmanager:hsm/bob")
+    assert "someone else has saved a different password" in ran.err
+    assert "bob" not in scene_world.consoles.cluster.users[HSMS[0]]
+
+
+def test_an_entry_of_the_keyring_is_not_overwritten():
+    entry = password_storage("keyring:hsm/ann")
+    entry.read = lambda: Secret("The-earlier-one-7")
+    entry.replace = lambda _: pytest.fail("it was overwritten")
+    with pytest.raises(Conflict, match="does not overwrite"):
+        entry.put(Secret("A-new-one-8"))
+
+
+def test_a_file_with_a_password_is_not_free(tmp_path):
+    file = password_storage(f"file:{tmp_path}/ann")
+    file.put(Secret("The-earlier-one-7"))
+    with pytest.raises(Conflict):
+        file.check_free()
+
+
+def test_a_saved_password_that_is_gone_is_an_error(scene_world):
+    with pytest.raises(Conflict, match="the saved password is missing"):
+        connect(scene_world).use(Passwords).read_saved("secretsmanager:hsm/gone", "ann", CLUSTER)
+
+
+@pytest.mark.parametrize("place", ["vault:ann", "file:", "keyring:hsm", "keyring:/ann", f"file:{PLACEHOLDER}/ann"])
+def test_a_password_is_saved_only_in_a_complete_place(scene_world, place):
+    with pytest.raises(UsageError):
+        connect(scene_world).use(Passwords).storage(place, "ann")
+
+
+@pytest.mark.parametrize("place", [FROM_CONTEXT, "ssm:/hsm/ann"])
+def test_a_stored_password_that_is_too_short_is_refused_by_the_plan_and_by_the_step(scene_world, place):
+    scene_world.stored.parameters["/hsm/ann"] = "x7"
+    passwords = connect(scene_world).use(Passwords)
+    with pytest.raises(UsageError):
+        passwords.has(place, "ann", CLUSTER)
+    with pytest.raises(UsageError):
+        list(passwords.obtain_password(place, "ann", CLUSTER))
+
+
+def test_an_open_password_file_on_a_read_only_mount_gets_no_advice_to_change_it(scene_world, monkeypatch):
+    file = Path("password").absolute()
+    file.write_text("correct horse")
+    file.chmod(0o666)
+    scene_world.context = replace(scene_world.context, password=Source(SourceKind.FILE, (str(file),)))
+    monkeypatch.setattr(os, "fstatvfs", lambda _: SimpleNamespace(f_flag=os.ST_RDONLY))
+    assert "mounted read-only" in run(scene_world, "key list").err

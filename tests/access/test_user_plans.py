@@ -5,17 +5,21 @@ from dataclasses import replace
 import pytest
 from support.access.approval_files import write_key
 from support.access.vault import Vault
+from support.changes.meanwhile import connect
 from support.host.memory_clients import MemoryConsoles, Stored
 from support.world import CLUSTER, HSMS
 
 from hsmctl.access.user import UserAccounts
+from hsmctl.access.user_settings import UserSettings
 from hsmctl.app.plan_secrets import PlanSecrets
 from hsmctl.base.errors import DeviceError, ExitCode, Unreachable
 from hsmctl.base.secret import PromptKind, Secret
 from hsmctl.change.rules.operation import new_operation
 from hsmctl.host.approval import AdminAccess
 from hsmctl.host.rules.user import Role
+from hsmctl.password.passwords import FROM_CONTEXT
 
+pytest_plugins = ["support.changes.fixtures"]
 ACCESS = AdminAccess(cluster_id=CLUSTER)
 ALICE = Stored("crypto-user", "her password")
 ALICE_AS_ADMIN = Stored("admin", "her password")
@@ -205,3 +209,14 @@ def test_a_user_who_is_locked_on_one_hsm_is_repaired_by_setting_the_password(vau
     add_alice(vault, replace(ALICE, failures=5), HSMS[:1])
     plan = accounts(vault).plan_repair(cluster(vault), ACCESS, "alice")
     assert plan.steps[0].says == "set the password of alice"
+
+
+@pytest.mark.parametrize(
+    ("name", "place", "is_added"),
+    [("bob", "", True), ("bob", FROM_CONTEXT, False), ("crypto_user", "", False), ("kmsuser", "", False)],
+)
+def test_only_an_unnamed_user_with_a_typed_password_is_added_to_the_settings(scene_world, name, place, is_added):
+    settings = (
+        connect(scene_world).use(UserSettings).settings_after_creation(scene_world.plane.held[CLUSTER], name, place)
+    )
+    assert (settings is not None) == is_added

@@ -6,8 +6,11 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+from support.changes.meanwhile import connect, interrupt
+from support.changes.scenes import END
 from support.world import ACCOUNT, CLUSTER, NOW, REGION, World
 
+from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable, UsageError
@@ -15,6 +18,7 @@ from hsmctl.change.operations import Playbook, Runner, lock_account
 from hsmctl.change.rules.impact import Impact
 from hsmctl.change.rules.plan import CONFIRMATION_LIFE, Effect, Plan, Precondition, Step
 
+pytest_plugins = ["support.changes.fixtures"]
 WAIT = Step(action="wait", says="wait", effect=Effect.WAIT)
 WAIT_FOR_AWS = replace(WAIT, action="wait-copy")
 CHANGE = Step(action="change", says="change")
@@ -235,3 +239,25 @@ def test_a_failed_last_check_is_not_running_during_the_cure_and_can_be_repeated(
         assert engine.operations.running_by(operation) == ""
     engine.resume_unconfirmed()
     assert engine.done == ["change", "wait"]
+
+
+@pytest.fixture
+def operation(scene_world):
+    interrupt(scene_world, f"user delete ann {END}")
+    return connect(scene_world).operations.all()[-1]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("place", "error"), [({"account": "9" * 12}, Denied), ({"region": "us-west-2"}, Conflict)])
+def test_an_operation_is_not_reviewed_in_another_account_or_region(scene_world, operation, place, error):
+    connection = connect(scene_world)
+    foreign = replace(operation, plan=replace(operation.plan, **place))
+    with pytest.raises(error, match=next(iter(place.values()))):
+        connection.operations.review(foreign, playbook_of(connection, "user"))
+
+
+@pytest.mark.extended
+def test_an_operation_that_was_resumed_meanwhile_is_not_abandoned(scene_world, operation):
+    interrupt(scene_world, f"operation resume {operation.operation_id} {END}", "step-done")
+    with pytest.raises(Conflict, match="resumed meanwhile"):
+        connect(scene_world).operations.abandon(operation.operation_id, "stale", seen=operation)

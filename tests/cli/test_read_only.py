@@ -4,12 +4,23 @@ import subprocess
 from dataclasses import replace
 
 import pytest
+from support.changes.meanwhile import connect
+from support.changes.ordinary_world import usable
 from support.command_run import hsmctl
 from support.verb_table import CHANGES
-from support.world import World, aws_context
+from support.world import CLUSTER, World, aws_context
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, HsmctlError
 from hsmctl.base.settings.entries import ClientEntry, TokenEntry
+from hsmctl.key.creating.derive import KeyDerive
+from hsmctl.key.creating.importing import KeyImportExport
+from hsmctl.key.rules.import_templates import ImportOptions
+from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_data import Imported
+
+pytest_plugins = ["support.changes.fixtures"]
+CERTIFICATE = Imported(object_class=ObjectClass.CERTIFICATE, says="CN=new", template={"class": 1, "value": b"der"})
+CHAIN = replace(CERTIFICATE, certificates=(CERTIFICATE,))
 
 
 @pytest.fixture(scope="module")
@@ -54,3 +65,25 @@ def test_a_read_only_context_refuses_a_change(verb, arguments, new_world, files,
     assert world.journal.written == []
     assert world.plane.held == clusters
     assert not (files / "new").exists()
+
+
+@pytest.fixture
+def replica(scene_world):
+    return connect(scene_world).replicas.for_keys(scene_world.plane.held[CLUSTER])[0]
+
+
+@pytest.mark.extended
+def test_a_read_only_context_extracts_no_derived_secret(scene_world, replica):
+    scene_world.context = replace(scene_world.context, read_only=True)
+    with pytest.raises(HsmctlError, match="read-only"):
+        connect(scene_world).use(KeyDerive)._extract_secret_by_wrapping(replica, None, usable("data"), None, 32)
+
+
+@pytest.mark.extended
+def test_a_read_only_context_opens_no_token_to_store_a_chain(scene_world, replica):
+    scene_world.tokens.open = lambda *_: pytest.fail("the token was opened")
+    scene_world.context = replace(scene_world.context, read_only=True)
+    with pytest.raises(HsmctlError, match="read-only"):
+        connect(scene_world).use(KeyImportExport).import_chain(
+            [replica], CHAIN, ImportOptions(label=b"new", key_id=b"1"), seconds=60
+        )

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 from support import world
+from support.changes.meanwhile import connect, race
+from support.changes.scenes import BACKUP
 from support.cluster.backup_world import FakeBackups
 from support.cluster.plan_world import opened, run
 from support.command_run import hsmctl
@@ -27,6 +29,7 @@ from hsmctl.cluster.rules.past_drills import DRILL_RECORD_KIND
 from hsmctl.connection import Connection
 from hsmctl.status.status import StatusChecks, StatusOptions
 
+pytest_plugins = ["support.changes.fixtures"]
 NEWEST = "backup-q2w3e4r5t6y"
 OLDER = "backup-aaaaaaaaaaa"
 
@@ -311,3 +314,15 @@ def test_a_deletion_says_that_the_backup_is_kept_and_who_else_loses_it(tmp_path:
     assert "kept forever" in kept
     assert "shared with 444455556666" in shared
     assert shared in service.plan_retain(service.show(OLDER), for_ever=False).warnings
+
+
+@pytest.mark.extended
+def test_a_restriction_that_a_backup_has_just_got_is_not_dropped(scene_world):
+    backups = connect(scene_world).use(AwsBackups)
+    arn = scene_world.plane.backup_list[0].arn
+    policy = json.loads(sharing_policy(arn, ["111111111111"]))
+    policy["Statement"][0]["Condition"] = {"Bool": {"aws:MultiFactorAuthPresent": "true"}}
+    line = f"backup share {BACKUP} --with 444455556666"
+    ran = race(scene_world, line, "share-backup", lambda _: backups.share(arn, json.dumps(policy)))
+    assert "restrictions that hsmctl would drop" in ran.err
+    assert json.loads(backups.policy(arn)) == policy

@@ -7,7 +7,12 @@ from datetime import timedelta
 from itertools import islice
 
 import pytest
+from support.changes import scenes
+from support.changes.meanwhile import Pause, race
+from support.changes.scenes import REMOVE, Scene
+from support.changes.scenes import run as run_line
 from support.cluster.plan_world import opened, run
+from support.routine.jobs import Job
 from support.world import CLUSTER, HSMS, NOW, ZONES, aws_context, hsm, three_hsms
 
 from hsmctl.app.plans import playbook_of
@@ -23,6 +28,7 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.io.cluster_edits import AwsClusterEdits
 from hsmctl.cluster.rules.cluster_steps import NewCluster
 
+pytest_plugins = ["support.changes.fixtures"]
 LEAVING = hsm("hsm-ddddddddddd", ZONES[0], "127.16.1.11")
 WANTED = NewCluster(subnets=("subnet-a", "subnet-b"), hsm_type="hsm2m.medium", mode="FIPS", tags={"Name": "orders"})
 
@@ -257,3 +263,32 @@ def test_a_migration_is_done_when_the_cluster_is_active_with_the_new_type(tmp_pa
     world.plane.held[CLUSTER] = replace(cluster, state=state, hsm_type=hsm_type)
     progress = connection.use(Clusters).runners()[wait.action].run(wait, {"cluster_id": CLUSTER})
     assert (len(list(islice(progress, 2))) < 2) is done
+
+
+@pytest.mark.extended
+def test_an_hsm_stays_if_the_other_one_of_its_zone_has_just_gone(tmp_path):
+    def lose_the_other(world):
+        scenes._change_cluster(world, hsms=world.plane.held[CLUSTER].hsms[:3])
+
+    add = f"hsm add --zone {ZONES[0]} --update-clients"
+    with Scene("", (scenes.hosts_follow, add, lambda world: world.clock.sleep(3600))).set_up(tmp_path / "w") as world:
+        ran = race(world, REMOVE, "delete-hsm", lose_the_other)
+    assert "fewer would remain than planned" in ran.err
+    assert HSMS[0] in [hsm.hsm_id for hsm in world.plane.held[CLUSTER].hsms]
+
+
+@pytest.mark.extended
+def test_a_repair_buys_nothing_for_an_hsm_that_is_back(scene_world):
+    scenes.hosts_follow(scene_world)
+    scene_world.estate.sick.add(HSMS[0])
+    ran = run_line(scene_world, f"{scenes.REPLACE} --repair", Pause(scene_world.estate.sick.clear))
+    assert f"{HSMS[0]} is back" in ran.err
+    assert len(scene_world.plane.held[CLUSTER].hsms) == 3
+
+
+@pytest.mark.extended
+def test_no_hsm_is_deleted_after_aws_has_just_begun_to_replace_another(tmp_path):
+    world = Job("remove", ()).prepare(tmp_path, shares_state=False)
+    ran = race(world, REMOVE, "delete-hsm", lambda world: world.plane.begin_replacement(CLUSTER, HSMS[1]))
+    assert "AWS has begun to replace another HSM" in ran.err, ran.err
+    assert world.orders.hsms[0].state is HsmState.ACTIVE

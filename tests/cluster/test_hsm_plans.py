@@ -12,24 +12,33 @@ from pathlib import Path
 import pytest
 from support import world
 from support.aws.memory_aws import CREATION_FAILED
+from support.changes import scenes
+from support.changes.meanwhile import connect
 from support.cluster.plan_world import STORE, guarded, opened, run
+from support.host.memory_clients import MemoryConsole
+from support.key.clones import CLONE
 from support.world import CLUSTER, HSMS, NOW, ZONES, World
 
 from hsmctl.app.left_behind import left_behind
 from hsmctl.app.plans import playbook_of, with_guards
 from hsmctl.aws.cluster import Backup, BackupState, Cluster, ClusterState, Hsm, HsmState
-from hsmctl.base.errors import Conflict, Denied, Partial, Unreachable
+from hsmctl.base.errors import Conflict, Denied, NotFound, Partial, Unreachable
 from hsmctl.change.rules.event import StepDone
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.operation import OperationFailed
-from hsmctl.change.rules.plan import Plan
+from hsmctl.change.rules.plan import Plan, Step
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.change.storage import Hold
 from hsmctl.cluster.clusters import Clusters
+from hsmctl.cluster.guards import Guards
 from hsmctl.cluster.hsms import Hsms, wanted_counts
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import AwaitedCounts, HsmCreation
 from hsmctl.cluster.rules.scale import balanced_counts, scale_change
+from hsmctl.cluster.safety_checks import SafetyChecks
 from hsmctl.connection import Connection
 
+pytest_plugins = ["support.changes.fixtures"]
 TOLD = {SafetyCheck.SIZE: "told to", SafetyCheck.ZONES: "told to"}
 
 
@@ -546,3 +555,46 @@ def test_a_replacement_waits_for_a_new_hsm_that_lacks_the_key_too_and_never_offe
     (operation,) = connection.operations.all()
     (extra,) = left_behind(operation, None, "")
     assert extra.remove.startswith(f"hsmctl hsm remove {HSMS[1]} --allow-unequal REASON --cluster {CLUSTER}")
+
+
+def failing(error):
+    def fail(*_, **__):
+        raise error
+
+    return fail
+
+
+@pytest.mark.extended
+def test_no_plan_adds_more_hsms_than_a_cluster_can_have(scene_world):
+    with pytest.raises(Conflict, match="cannot have 43 HSMs"):
+        connect(scene_world).use(Hsms).plan_add(scene_world.plane.held[CLUSTER], ZONES[:1] * 40, {})
+
+
+@pytest.mark.extended
+def test_a_check_does_not_pass_for_a_cluster_that_is_gone(scene_world):
+    with pytest.raises(NotFound, match="it existed when this was planned"):
+        connect(scene_world).use(SafetyChecks)._recheck(Precondition(what="", holds=True), {"cluster_id": CLONE})
+
+
+@pytest.mark.extended
+def test_a_host_that_cannot_list_its_hsms_does_not_count_as_connected(scene_world, monkeypatch):
+    monkeypatch.setattr(MemoryConsole, "hsms", failing(Unreachable("cluster hsm-info", "no answer")))
+    assert not connect(scene_world).use(Guards).check_connected(CLUSTER, "app1").holds
+
+
+@pytest.mark.extended
+def test_the_wait_for_a_new_hsm_ends_with_the_reason_of_its_failure(scene_world):
+    first, *others = scene_world.plane.held[CLUSTER].hsms
+    scenes._change_cluster(
+        scene_world, hsms=(replace(first, state=HsmState.DEGRADED, message="creation failed"), *others)
+    )
+    step = Step(action="wait-hsm", says="", inputs=HsmCreation(zone=first.zone, wanted=2, name="hsm").stored())
+    with pytest.raises(Conflict, match="creation failed"):
+        list(connect(scene_world).use(Hsms)._wait_active(step, {"cluster_id": CLUSTER, "hsm": first.hsm_id}))
+
+
+@pytest.mark.extended
+def test_the_wait_for_counts_ends_if_the_new_hsm_is_gone(scene_world):
+    step = Step(action="wait-counts", says="", inputs=AwaitedCounts(replaced=HSMS[0], remaining=HSMS[1:]).stored())
+    with pytest.raises(Conflict, match="the new HSM no longer exists"):
+        list(connect(scene_world).use(Hsms)._wait_counts(step, {"cluster_id": CLUSTER}))

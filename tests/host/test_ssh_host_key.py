@@ -5,15 +5,16 @@ from __future__ import annotations
 import base64
 import shlex
 import subprocess
+import time
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.host.sshd import make_key, public
 
-from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.base.errors import Denied, ExitCode, UsageError
 from hsmctl.host.io.ssh_config import SshSettings
-from hsmctl.host.io.ssh_host_key import HostKey, check_host_key, known_lines
+from hsmctl.host.io.ssh_host_key import HostKey, check_host_key, command_lines, known_lines
 
 HOST = SshSettings(
     alias="app1",
@@ -182,3 +183,8 @@ def test_an_alias_stands_for_the_name_and_port_22_is_not_written(keys: dict[str,
 def test_a_file_that_cannot_be_read_is_not_taken_for_an_empty_one(tmp_path: Path) -> None:
     with pytest.raises(Denied, match="Is a directory"):
         known_lines(replace(HOST, known_hosts=(tmp_path,)))
+
+
+def test_the_program_that_lists_known_hosts_is_not_searched_on_the_path():
+    with pytest.raises(UsageError, match="not an absolute path"):
+        command_lines(replace(HOST, known_hosts_command="true"), None, time.monotonic() + 600)

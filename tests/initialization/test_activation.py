@@ -11,7 +11,7 @@ import pytest
 from support import world
 from support.cluster.plan_world import opened
 from support.command_run import hsmctl
-from support.world import CLUSTER
+from support.world import CLUSTER, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Cluster, ClusterState
@@ -19,6 +19,7 @@ from hsmctl.base.errors import Conflict, Denied, Unreachable, UsageError
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.change.rules.operation import OperationState
 from hsmctl.change.rules.plan import Plan
+from hsmctl.cluster.rules.takeover import takeover_warning
 from hsmctl.connection import Connection
 from hsmctl.initialization.activation import Activations
 from hsmctl.initialization.io.activation import CliActivation
@@ -322,3 +323,15 @@ def test_no_plan_saves_a_password_in_a_place_that_has_one(tmp_path: Path) -> Non
     sinks = (f"file:{tmp_path}/admin", f"file:{tmp_path}/anna")
     with pytest.raises(Conflict):
         connection.use(Activations).plan(connection.account.cluster_or_only(None), *sinks, "anna")
+
+
+@pytest.mark.parametrize(
+    ("state", "backup_id", "is_open"),
+    [
+        (ClusterState.INITIALIZED, None, True),
+        (ClusterState.INITIALIZED, "backup-1", False),
+        (ClusterState.ACTIVE, None, False),
+    ],
+)
+def test_only_a_new_cluster_before_its_activation_is_open_to_takeover(state, backup_id, is_open):
+    assert bool(takeover_warning(replace(three_hsms(), state=state, source_backup_id=backup_id))) == is_open

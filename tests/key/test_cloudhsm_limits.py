@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
-from support.world import CLUSTER, World
+from support.world import CLUSTER, World, aes
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import TokenEntry
+from hsmctl.key.rules.attribute_limits import change_refusals
 from hsmctl.key.rules.copy_rules import check_cloudhsm_takes, copy_template
 from hsmctl.token.rules.cloudhsm import CloudHsmToken, is_cloudhsm
 from hsmctl.token.rules.key import Identity, Key, KeyKind, KeySpec, ObjectClass
@@ -18,6 +19,7 @@ from hsmctl.token.rules.replica import Replica
 
 LIBRARY = Replica(name="prod", address="module:/opt/cloudhsm/lib/libcloudhsm_pkcs11.so?token=hsm1")
 EC = Key(identity=Identity(ObjectClass.PRIVATE, b"", b"k"), key_type="EC", curve="P-256")
+SECRET = replace(aes("data"), owner="ann")
 
 
 @pytest.mark.parametrize(
@@ -91,3 +93,9 @@ def test_the_advice_of_generate_keeps_the_context_and_the_cluster():
     words = ("key", "generate", "x25519", CLUSTER, "--label", "k", "--region", "eu-central-1")
     hint = f"hint: hsmctl key generate EC --for agree --label NAME --cluster {CLUSTER} --region eu-central-1\n"
     assert hint in hsmctl(World(), *words).err
+
+
+@pytest.mark.parametrize("on_cluster", [False, True])
+def test_only_cloudhsm_cannot_make_a_key_private(on_cluster):
+    key = replace(SECRET, attributes=frozenset({"modifiable"}))
+    assert len(list(change_refusals(key, {"private": True}, on_cluster=on_cluster))) == on_cluster

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from support.changes.meanwhile import connect
+from support.changes.ordinary_world import usable
 from support.token.token_fake import FakeObjects
 from support.world import FakeToken, FakeTokens, aes, connected
 
@@ -20,6 +23,7 @@ from hsmctl.token.rules.key import Key, Proof, ProofKind
 from hsmctl.token.rules.key_data import Template
 from hsmctl.token.rules.replica import Replica
 
+pytest_plugins = ["support.changes.fixtures"]
 HERE, THERE = (Replica(name=name, address=f"module:/lib/{name}.so") for name in ("here", "there"))
 WHOLE = aes("data", extractable=True)
 OPEN = replace(WHOLE, attributes=WHOLE.attributes - {"sensitive"})
@@ -138,3 +142,10 @@ def test_an_original_that_is_not_the_planned_one_stops_the_copy(here: list[Key],
     with pytest.raises(Conflict, match=why):
         looked_for(tokens)
     assert tokens.held["there"] == [OPEN]
+
+
+@pytest.mark.extended
+def test_a_dry_run_refuses_a_namesake_with_more_rights_although_it_cannot_compare_values(scene_world):
+    target = SimpleNamespace(keys=[usable("data", "derive")], facts=SimpleNamespace(is_cloudhsm=False))
+    with pytest.raises(Conflict, match="derive"):
+        connect(scene_world).use(KeyCopy)._has_copy(None, replace(usable("data"), material=None), target, dry_run=True)

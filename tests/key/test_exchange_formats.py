@@ -6,6 +6,7 @@ import base64
 import json
 import re
 import shlex
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,10 +14,12 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.keywrap import aes_key_unwrap_with_padding
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from support.changes.ordinary_world import usable
 from support.key.key_token import tool, working_in
 
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import ExitCode, UsageError
 from hsmctl.key.io.jwk import jwk_with_metadata
+from hsmctl.key.using.exporting import _web_key
 
 SECRET = bytes(range(1, 33))
 NEW_EC = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
@@ -224,3 +227,9 @@ def test_what_cannot_work_is_refused_with_the_way_on(world, line, code, says):
     before = labels(world)
     world.key(line, code, says)
     assert (labels(world), Path("none").exists()) == (before, False)
+
+
+@pytest.mark.extended
+def test_an_ml_dsa_key_is_not_written_as_jwk():
+    with pytest.raises(UsageError, match="ML-DSA"):
+        _web_key(None, replace(usable("signer"), key_type="ML-DSA"), "thumbprint", "")

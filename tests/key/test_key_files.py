@@ -23,6 +23,7 @@ from support.initialization.certificates import root
 from hsmctl.base.errors import UsageError
 from hsmctl.base.secret import Secret
 from hsmctl.key.io.key_files import KeyFormats
+from hsmctl.key.io.secret_files import secret_bytes
 from hsmctl.token.rules.key import ObjectClass
 
 EC = ec.generate_private_key(ec.SECP256R1())
@@ -161,3 +162,11 @@ def test_a_secret_with_two_readings_needs_its_encoding(data, kind, encoding, key
 def test_a_pem_file_is_no_secret_key():
     with pytest.raises(UsageError, match="holds a private-key"):
         parsed(EC_PEM, "generic")
+
+
+@pytest.mark.parametrize(
+    ("encoding", "why"), [("hex", "not hex text"), ("base64", "not base64 text"), ("auto", "not hex or base64")]
+)
+def test_a_file_of_other_text_does_not_become_a_key(encoding, why):
+    with pytest.raises(UsageError, match=why):
+        secret_bytes(b"no key!", encoding, (16, 32))

@@ -8,11 +8,15 @@ from dataclasses import replace
 
 import pytest
 from support import world
+from support.changes.meanwhile import connect
+from support.world import CLUSTER
 
 from hsmctl.aws.cluster import HsmState
-from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable
+from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
 from hsmctl.key.creating.generate import NewKeys
+from hsmctl.key.creating.if_missing import ExistingKeys
 from hsmctl.key.finding.listing import Keys, ReplicaListing
+from hsmctl.key.rules.key_access import KeyAccess
 from hsmctl.state.rules.observation import Memory
 from hsmctl.state.rules.past_check import Cell
 from hsmctl.sync.replicas.replica_check import ReplicaChecks
@@ -21,7 +25,9 @@ from hsmctl.token.login import Login
 from hsmctl.token.rules.key import KeyKind, KeySpec
 from hsmctl.token.rules.replica import Replica
 
+pytest_plugins = ["support.changes.fixtures"]
 SPEC = KeySpec(kind=KeyKind.EC, size="P-256", label=b"jwt-sign", key_id=b"\x99")
+AES_SPEC = KeySpec(kind=KeyKind.AES, size="256", label=b"new", key_id=b"1")
 
 
 def test_readings_keep_the_requested_order() -> None:
@@ -176,3 +182,27 @@ def test_a_hanging_hsm_leaves_time_for_the_others() -> None:
     assert listed(frozen, seconds=30).replica.name == world.HSMS[2]
     now = world.FakeClock().monotonic()
     assert [until - now for _, until in frozen.opened] == pytest.approx([15, 15, 30])
+
+
+@pytest.fixture
+def replica(scene_world):
+    return connect(scene_world).replicas.for_keys(scene_world.plane.held[CLUSTER])[0]
+
+
+@pytest.mark.extended
+def test_no_key_is_generated_in_a_wrong_size_or_without_an_hsm(scene_world, replica):
+    new_keys = connect(scene_world).use(NewKeys)
+    with pytest.raises(UsageError, match="invalid size"):
+        new_keys.generate([replica], replace(AES_SPEC, size="100"), seconds=60)
+    with pytest.raises(HsmctlError, match="HSM"):
+        new_keys.generate([], AES_SPEC, seconds=60)
+    with pytest.raises(Unreachable, match="being created"):
+        new_keys.generate([replace(replica, absent="being created")], AES_SPEC, seconds=60)
+
+
+@pytest.mark.extended
+def test_an_empty_label_finds_no_existing_key(scene_world, replica):
+    with pytest.raises(UsageError, match="the label is empty"):
+        connect(scene_world).use(ExistingKeys).find_generated(
+            [replica], replace(AES_SPEC, label=b""), KeyAccess(), with_id=False
+        )

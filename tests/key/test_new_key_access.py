@@ -5,12 +5,15 @@ from __future__ import annotations
 import re
 import shlex
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
+from support.changes.meanwhile import connect
+from support.changes.ordinary_world import usable
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, World, aes
 
-from hsmctl.base.errors import Conflict, DeviceError, ExitCode, UsageError
+from hsmctl.base.errors import Conflict, DeviceError, ExitCode, Partial, Unreachable, UsageError
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.creating.sharing_and_quorum import NewKeyAccess
 from hsmctl.key.finding.cli_reports import ClusterKeys
@@ -21,6 +24,7 @@ from hsmctl.token.rules.key_name import KeyName
 from hsmctl.token.rules.key_purpose import attributes_for
 from hsmctl.token.rules.mechanism import Mechanism
 
+pytest_plugins = ["support.changes.fixtures"]
 TEAM = [f"team{number}" for number in range(8)]
 DUAL = KeyAccess(users=("bob",), use_quorum=2, manage_quorum=2)
 
@@ -198,3 +202,22 @@ def test_a_key_with_a_quorum_does_not_unwrap():
         connection.use(NewKeyAccess).unwrap(
             replica, None, aes("signer"), b"", Mechanism(name="AES_KEY_WRAP"), template, DUAL
         )
+
+
+@pytest.fixture
+def replica(scene_world):
+    return connect(scene_world).replicas.for_keys(scene_world.plane.held[CLUSTER])[0]
+
+
+@pytest.mark.extended
+def test_a_new_key_without_the_wanted_quorum_is_not_reported_as_done(scene_world, replica):
+    access = KeyAccess(users=("ann",), use_quorum=2, manage_quorum=2)
+    with pytest.raises(Partial, match="quorum is not confirmed"):
+        connect(scene_world).use(NewKeyAccess).share(replica, scene_world.tokens.held[CLUSTER][0], access)
+
+
+@pytest.mark.extended
+def test_a_key_of_the_cli_that_the_library_never_lists_is_an_error(scene_world):
+    token = SimpleNamespace(objects=SimpleNamespace(find=lambda _: []))
+    with pytest.raises(Unreachable, match="does not list the new key"):
+        connect(scene_world).use(NewKeyAccess)._wait_until_listed(token, usable("new").identity)

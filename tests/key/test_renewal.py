@@ -4,23 +4,36 @@ from __future__ import annotations
 
 import re
 import shlex
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from support.changes import scenes
+from support.changes.meanwhile import connect
+from support.changes.ordinary_world import usable
+from support.integration.service_world import ServiceWorld
 from support.key.key_sites import TOOLS, token_site
 from support.key.outside_ca import OutsideCa, as_pem
+from support.world import CLUSTER
 
 from hsmctl.app import forms
-from hsmctl.base.errors import DeviceError, ExitCode
+from hsmctl.base.errors import DeviceError, ExitCode, UsageError
+from hsmctl.key.changing.renew import CertificateRenewal
+from hsmctl.token.rules.key import ObjectClass
+from hsmctl.token.rules.key_data import Imported
 
+pytest_plugins = ["support.changes.fixtures"]
 pytestmark = pytest.mark.extended
 
 ROOT = OutsideCa("Root")
 ISSUING = OutsideCa("Issuing", ROOT)
 REFUSED = (ExitCode.CONFLICT,)
+CERTIFICATE = Imported(object_class=ObjectClass.CERTIFICATE, says="CN=new", template={"class": 1, "value": b"der"})
+CHAIN = replace(CERTIFICATE, certificates=(CERTIFICATE,))
 
 
 class Killed(BaseException):
@@ -460,3 +473,30 @@ def test_the_form_of_the_terminal_ui_renews_and_shows_the_way_back(web):
     answer = forms.fill(web.world.hsmctl(), forms.form(["key", "cert", "import"]), filled)
     assert "to go back" in " ".join(answer.summary.notes if answer.summary else answer.lines)
     assert stored(web) == only("web", "new.pem")
+
+
+def test_no_certificate_is_replaced_during_a_hold(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("ca-key.pem", "ca-cert.pem", "renewed.pem"):
+        (tmp_path / name).touch(0o600)
+        (tmp_path / name).write_bytes(scenes._files()[name])
+    world = ServiceWorld(tmp_path)
+    with world.real.stack:
+        for line in scenes.WITH_CERTIFICATE:
+            world.do(line)
+        world.as_cloudhsm()
+        world.do(scenes.HOLD)
+        assert "on hold" in world.do("key cert import renewed.pem --key ca --replace", ExitCode.CONFLICT).err
+
+
+@pytest.fixture
+def replica(scene_world):
+    return connect(scene_world).replicas.for_keys(scene_world.plane.held[CLUSTER])[0]
+
+
+def test_a_renewal_stores_no_certificate_in_a_cluster_of_the_old_type(scene_world, replica):
+    renewal = SimpleNamespace(
+        replacement=usable("new"), certificate=CHAIN, replica=replace(replica, hsm_type="hsm1.medium")
+    )
+    with pytest.raises(UsageError, match="certificate storage requires"):
+        connect(scene_world).use(CertificateRenewal).run(renewal, chain=False, seconds=60)

@@ -7,7 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.host.memory_clients import MemoryConsole, Stored
+from support.changes import scenes
+from support.changes.meanwhile import race
+from support.changes.scenes import Scene
+from support.host.memory_clients import MemoryConsole, MemorySession, Stored
 from support.key.clones import CLONE, ME, Clones, key
 from support.key.missing_keys import missing, report
 from support.world import CLUSTER, HSMS, World
@@ -17,6 +20,7 @@ from hsmctl.base.errors import ExitCode
 from hsmctl.host.rules.reported import ReportedKey
 
 HALVES = ((1, "private"), (2, "public"))
+REPLICATE = f"key copy data --replicate --from {CLUSTER} --to {CLONE}"
 
 
 @pytest.fixture
@@ -193,3 +197,27 @@ def test_a_copy_whose_attributes_differ_between_hsms_is_not_called_replicated(cl
     clones.cluster.keys = (key(1, "a"),)
     clones.clone.keys = (replace(key(1, "a"), differing=("wrap",)),)
     assert f"differs between the HSMs of {CLONE}" in clones.copy().err
+
+
+@pytest.mark.extended
+def test_a_key_is_not_replicated_beside_a_new_namesake(tmp_path):
+    with Scene("", world=scenes.clones).set_up(tmp_path / "world") as world:
+        ran = race(world, REPLICATE, "replicate-keys", scenes.label_in_clone)
+    assert "another key" in ran.err
+    assert "data" not in world.consoles.sent
+
+
+@pytest.mark.extended
+def test_a_replication_is_not_confirmed_by_a_part_of_the_clone(tmp_path):
+    with Scene("", world=scenes.clones).set_up(tmp_path / "world") as world:
+        ran = race(world, REPLICATE, "compare-clone", lambda world: world.consoles.clone.connected.discard(HSMS[0]))
+    assert ran.code != ExitCode.OK
+    assert "every HSM of" in ran.err.rpartition("hsmctl: ")[2]
+
+
+@pytest.mark.extended
+def test_a_replication_needs_a_whole_listing(tmp_path, monkeypatch):
+    keys = MemorySession.keys
+    with Scene("", world=scenes.clones).set_up(tmp_path / "world") as world:
+        monkeypatch.setattr(MemorySession, "keys", lambda *values, **how: (keys(*values, **how)[0], 9))
+        assert "its keys have changed" in world.consoles.copy("--filter", "data").err

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.changes.meanwhile import BeforeRecord, happen, interrupt, race
+from support.changes.ordinary_world import usable
+from support.changes.scenes import run
 from support.command_run import hsmctl
 from support.world import CLUSTER, HSMS, World, aes
 
@@ -14,6 +17,8 @@ from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.key.changing.planning import ChangeScope
 from hsmctl.key.changing.rotate import KeyRotation
 from hsmctl.token.rules.key_name import KeyName
+
+pytest_plugins = ["support.changes.fixtures"]
 
 
 def with_id(label, key_id):
@@ -115,3 +120,49 @@ def test_the_filter_of_a_change_matches_an_id_only_if_it_says_so(terms, labels):
 def test_a_key_that_is_left_out_by_its_bare_id_is_not_deleted():
     planned = hsmctl(cluster(), "key", "delete", "--filter", "secret !0a01", "--now", "test", "--dry-run")
     assert (planned.code, "!id:0a01" in planned.err) == (ExitCode.USAGE, True)
+
+
+@pytest.mark.extended
+def test_the_old_key_stays_enabled_if_its_successor_is_gone(scene_world):
+    happen(scene_world, "key share data --with ann")
+    line = "key rotate data --label new --disable-old"
+    step_count = len(run(scene_world, f"{line} --dry-run --json").document["data"]["steps"])
+    keys = scene_world.tokens.held[CLUSTER]
+    ran = run(scene_world, line, BeforeRecord("step-done", step_count - 1, keys.pop))
+    assert "the new key no longer exists" in ran.err
+    assert "encrypt" in keys[0].attributes
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("change", "why"), [({"manage_quorum": 2}, "too few approvers"), ({"coverage": "inconsistent"}, "inconsistent")]
+)
+def test_a_rotation_checks_the_new_key_before_it_renames_it(scene_world, change, why):
+    def change_new_key(scene_world):
+        cluster = scene_world.consoles.cluster
+        cluster.changes[cluster.keys[-1].reference] = change
+
+    ran = race(scene_world, "key rotate data --rename-old old", "rename-new-key", change_new_key)
+    assert why in ran.err, ran.err
+    assert scene_world.tokens.held[CLUSTER][-1].identity.label != b"data"
+
+
+@pytest.mark.extended
+def test_the_old_key_stays_enabled_while_an_hsm_lacks_its_successor(scene_world, monkeypatch):
+    cluster = scene_world.consoles.cluster
+    report = cluster.report
+
+    def report_new_key_as_uneven(key):
+        return replace(report(key), coverage="inconsistent") if key.identity.label == b"new" else report(key)
+
+    monkeypatch.setattr(cluster, "report", report_new_key_as_uneven)
+    assert run(scene_world, "key rotate data --label new --disable-old").code == ExitCode.PARTIAL
+    assert "encrypt" in scene_world.tokens.held[CLUSTER][0].attributes
+
+
+@pytest.mark.extended
+def test_a_resumed_rotation_does_not_adopt_its_key_beside_a_namesake(scene_world):
+    resume = interrupt(scene_world, "key rotate data --label new --disable-old", "step-done")
+    scene_world.tokens.held[CLUSTER].append(usable("new"))
+    assert "another key has got the label new" in run(scene_world, resume).err
+    assert [record["kind"] for record in scene_world.journal.written].count("key-generated") == 1

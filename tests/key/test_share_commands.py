@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
-from support.world import CLUSTER, HSMS, World, aws_context
+from support.key.clones import key as reported_key
+from support.world import CLUSTER, HSMS, World, aes, aws_context
 
 from hsmctl.app.plan_secrets import PlanSecrets
 from hsmctl.aws.cluster import HsmState
@@ -19,7 +20,9 @@ from hsmctl.base.settings import Context
 from hsmctl.base.settings.entries import ClientEntry
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
+from hsmctl.key.rules.lint_rules import Doubt
 from hsmctl.key.rules.share_checks import SharingWanted, key_approvers, key_checks, user_check
+from hsmctl.key.rules.sharing import users_of
 from hsmctl.token.rules.key import Identity, Key, ObjectClass
 
 LABEL, REFERENCE = "db-kek-001", "0x00000000000027c1"
@@ -30,6 +33,9 @@ ANN, BOB, EVE = (
 KEY = ReportedKey(reference="0x01", label="data", coverage="full", owners={"ann": "full"}, shared={"bob": "full"})
 SHARE = SharingWanted(users=("eve",), shared=True, bundle="approve.json")
 UNSHARE = SharingWanted(users=("bob",), shared=False, bundle="approve.json")
+SECRET = replace(aes("data"), owner="ann")
+PUBLIC = replace(SECRET, identity=SECRET.identity._replace(object_class=ObjectClass.PUBLIC))
+REPORTS = {key.identity: [reported_key(1, "data", owner="ann", shared="bob")] for key in (SECRET, PUBLIC)}
 
 
 def cluster(*, approvers: bool = False, **changes: Any) -> World:
@@ -259,3 +265,16 @@ def test_only_registered_users_of_a_key_approve_for_it():
 def test_the_owner_changes_the_sharing_of_a_whole_key_if_enough_approvers_remain(changes, wanted, allowed):
     checks = key_checks(replace(KEY, **changes), "ann", wanted, [ANN, BOB, EVE])
     assert all(check.holds for check in checks) is allowed
+
+
+@pytest.mark.parametrize(
+    ("key", "reports", "users"),
+    [
+        (SECRET, REPORTS, {"ann", "bob"}),
+        (PUBLIC, REPORTS, {"me"}),
+        (replace(SECRET, owner=""), REPORTS, {"me"}),
+        (SECRET, Doubt("no host answers", ""), {"me"}),
+    ],
+)
+def test_the_users_of_a_key_are_known_only_for_a_reported_secret_with_an_owner(key, reports, users):
+    assert users_of(key, reports, "me") == users

@@ -8,18 +8,28 @@ from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from support.changes.meanwhile import connect
 from support.token.token_fake import FakeObjects
-from support.world import MemoryJournal, aes, connected
+from support.world import MemoryJournal, aes, connected, made_keys
 
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, HsmctlError
 from hsmctl.base.secret import Secret
-from hsmctl.key.creating.transport_keys import TransportKeys, mechanism_for_token, parse_wrapped_file, wrapped_file
+from hsmctl.key.creating.transport_keys import (
+    TransportKeys,
+    aes_key_wrap,
+    mechanism_for_token,
+    parse_wrapped_file,
+    wrapped_file,
+)
+from hsmctl.key.creating.unwrap_checks import unpadded_bytes
 from hsmctl.token.io.agent_tokens import Token
 from hsmctl.token.login import Login
-from hsmctl.token.rules.key import Key
+from hsmctl.token.rules.key import Key, KeyKind
 from hsmctl.token.rules.mechanism import KeyOutput, Mechanism, MechanismInfo, TokenFacts
 from hsmctl.token.rules.replica import Replica
 from hsmctl.token.rules.transport_name import is_software
+
+pytest_plugins = ["support.changes.fixtures"]
 
 
 def facts(*offered: tuple[str, str]) -> TokenFacts:
@@ -153,3 +163,21 @@ def test_software_tokens_are_recognized_by_their_description(
 ) -> None:
     token = replace(facts(), manufacturer=manufacturer, model=model, library=library)
     assert is_software(token) is software
+
+
+@pytest.mark.parametrize(("kind", "length"), [(KeyKind.AES, 32), (KeyKind.RSA, None)])
+def test_only_a_secret_key_is_as_long_as_its_unpadded_wrapping(kind, length):
+    assert unpadded_bytes(Mechanism(name="AES_KEY_WRAP"), kind, bytes(40)) == length
+
+
+@pytest.mark.extended
+def test_a_token_without_padded_key_wrap_wraps_nothing():
+    with pytest.raises(Conflict, match="RFC 5649"):
+        aes_key_wrap(SimpleNamespace(label="old", offers=lambda _: False))
+
+
+@pytest.mark.extended
+def test_a_transport_key_that_has_vanished_is_not_used(scene_world):
+    token = SimpleNamespace(generate=made_keys, objects=SimpleNamespace(values=lambda _: {}))
+    with pytest.raises(HsmctlError, match="the transport key"):
+        connect(scene_world).use(TransportKeys).create_key_pair(token, SimpleNamespace(label=b"transport", key_id=b"1"))

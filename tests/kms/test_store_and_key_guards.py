@@ -3,22 +3,33 @@
 from dataclasses import replace
 
 import pytest
+from change.test_every_impact import lose_an_hsm
+from support.changes import scenes
+from support.changes.meanwhile import connect, happen, interrupt, race
+from support.changes.ordinary_world import with_kms
+from support.changes.scenes import END, Scene, run
+from support.changes.scenes import STORE as WITH_STORE
 from support.cluster.plan_world import STORE
-from support.world import CLUSTER, NOW, made_keys, three_hsms
+from support.world import CLUSTER, HSMS, NOW, made_keys, three_hsms
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.aws.cluster import Certificates
-from hsmctl.base.errors import Conflict
+from hsmctl.base.errors import Conflict, Unreachable
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.change.storage import Hold
 from hsmctl.kms.key_reading import KmsKeyReader
 from hsmctl.kms.keys import KmsKeys
 from hsmctl.kms.rules.importable import can_be_wrapped
 from hsmctl.kms.rules.preflight import account_requirements, same_history
+from hsmctl.kms.store_checks import StoreChecks
+from hsmctl.kms.stores import KeyStores
 from hsmctl.token.rules.key import KeyKind, KeySpec
 
+pytest_plugins = ["support.changes.fixtures"]
 OURS = replace(three_hsms(), certificates=Certificates(cluster="our certificate"))
 CLONE = replace(OURS, cluster_id="cluster-clone")
 STRANGER = replace(OURS, cluster_id="cluster-stranger", certificates=Certificates(cluster="another certificate"))
+KMS_PLACE = Source(SourceKind.SECRETS_MANAGER, ("hsm/kms",))
 
 
 @pytest.mark.parametrize(
@@ -125,3 +136,61 @@ def test_the_admin_logs_in_before_a_connected_key_store_goes_down_for_a_new_pass
 def test_a_key_that_cannot_be_wrapped_is_to_be_replaced_by_one_of_its_own_type():
     private, _ = made_keys(KeySpec(kind=KeyKind.RSA, size="3072", label=b"signer", key_id=b"1"))
     assert "key generate RSA --size 3072" in can_be_wrapped(private).fix
+
+
+@pytest.mark.extended
+def test_kmsuser_is_not_created_after_the_host_has_lost_an_hsm(tmp_path):
+    with Scene("", world=with_kms).set_up(tmp_path / "world") as world:
+        ran = race(world, WITH_STORE[0], "set-kmsuser-password", lose_an_hsm)
+    assert "is not connected to all" in ran.err
+    assert "kmsuser" not in world.consoles.cluster.users[HSMS[0]]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("option", ["", "--ask-password"])
+def test_a_password_that_kms_would_refuse_is_not_used(option, tmp_path):
+    with Scene("", (scenes._user("kmsuser"),), with_kms).set_up(tmp_path / "world") as world:
+        world.context = replace(world.context, passwords={**world.context.passwords, "kmsuser": KMS_PLACE})
+        world.stored.secrets["hsm/kms"] = {"AWSCURRENT": "With-dashes-77"}
+        ran = run(world, f"{WITH_STORE[0]} {option} {END}")
+    assert "KMS needs 8 to 32 letters and digits" in ran.err, ran.err
+    assert world.consoles.cluster.users[HSMS[0]]["kmsuser"].password != "With-dashes-77"
+
+
+@pytest.mark.extended
+def test_the_stored_password_of_kmsuser_stays_if_another_user_has_come_to_read_it(tmp_path):
+    with Scene("", world=with_kms).set_up(tmp_path / "world") as world:
+        places = {**world.context.passwords, "kmsuser": KMS_PLACE}
+        world.context = replace(world.context, passwords=places)
+        happen(world, WITH_STORE[0])
+        before = dict(world.stored.secrets["hsm/kms"])
+        ran = race(
+            world, "kms store repair --new-password", "set-kmsuser-password", lambda _: places.update(bob=KMS_PLACE)
+        )
+    assert "the password of bob is also read" in ran.err
+    assert world.stored.secrets["hsm/kms"] == before
+
+
+def test_a_key_store_of_another_cluster_is_not_taken(scene_world):
+    scenes.key_store(scene_world)
+    with pytest.raises(Conflict, match=f"it uses {CLUSTER}"):
+        connect(scene_world).use(StoreChecks).find("orders", "cluster-other000000")
+
+
+def test_a_key_store_is_neither_connected_nor_disconnected_twice(scene_world):
+    scenes.key_store(scene_world)
+    (store,) = scene_world.estate.stores
+    stores = connect(scene_world).use(KeyStores)
+    with pytest.raises(Conflict):
+        stores.connect(store, None)
+    with pytest.raises(Conflict):
+        stores.disconnect(replace(store, state="disconnected"))
+
+
+@pytest.mark.extended
+def test_a_kms_key_is_not_created_again_while_the_first_cannot_be_read(tmp_path, monkeypatch):
+    with Scene("", scenes.CONNECTED, with_kms).set_up(tmp_path / "world") as world:
+        resume = interrupt(world, "kms key create --alias data", "step-done")
+        monkeypatch.setattr(KmsKeyReader, "all", lambda _: ((), {"key": Unreachable("kms:DescribeKey", "no answer")}))
+        assert "kms:DescribeKey" in run(world, resume).err
+    assert len(world.client.list_keys()["Keys"]) == 1

@@ -90,3 +90,11 @@ def happen(world: World, cause: str | Callable) -> None:
     else:
         ran = run(world, cause)
         assert ran.code == 0, ran.err
+
+
+def race(world, line, action, cause):
+    """Run a command, and let something happen when the checks before its step with this action have passed."""
+    steps = run(world, f"{line} --dry-run --json").document["data"]["steps"]
+    actions = [step["action"] for step in steps]
+    assert action in actions, actions
+    return run(world, line, BeforeRecord("step-started", actions.index(action) + 1, lambda: happen(world, cause)))

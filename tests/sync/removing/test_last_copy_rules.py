@@ -2,11 +2,15 @@
 
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from support.sample_cluster import CLUSTER, HSMS, NOW, three_hsms
 from support.sync.decision import copies_at_risk, decide, minutely
+from support.world import World
 
+from hsmctl.aws.cluster import HsmState
+from hsmctl.aws.metrics import Sample
 from hsmctl.cluster.rules.lasting_gaps import GapTrend
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser, UserDefect
@@ -29,6 +33,7 @@ from hsmctl.sync.rules.evidence.missed_deletions import MissedDeletions
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.removing.decision import RemovalCounts
 from hsmctl.sync.rules.removing.last_copy import CopyAtRisk, LastCopyInputs, RemovalRisks, no_last_copy
+from hsmctl.sync.rules.removing.last_counts import CountsOverTime
 from hsmctl.sync.rules.removing.listed_copies import (
     BUSY_PAUSES,
     PAUSES,
@@ -40,6 +45,7 @@ from hsmctl.sync.rules.removing.listed_copies import (
     why_incomplete,
     without_outdated_holders,
 )
+from hsmctl.sync.rules.removing.surplus import _has_own_problem, _was_compared
 
 A, B, C = HSMS
 ANN = HsmUser(name="ann", role="crypto-user", locked="false", coverage="full")
@@ -311,3 +317,42 @@ def test_no_listing_is_advised_for_a_known_key_if_no_password_can_help():
 )
 def test_aws_support_is_advised_only_for_a_key_that_can_be_named(copy):
     assert "AWS Support" not in refusal(copy).fix
+
+
+@pytest.mark.parametrize(
+    ("own_minutes", "other_minutes", "state", "is_from_before"),
+    [
+        (10, 10, HsmState.DEGRADED, True),
+        (2, 1, HsmState.ACTIVE, True),
+        (2, 1, HsmState.DEGRADED, False),
+        (1, 1, HsmState.ACTIVE, False),
+    ],
+)
+def test_counts_date_a_failure_only_if_they_have_stopped(own_minutes, other_minutes, state, is_from_before):
+    failed, *others = three_hsms().hsms
+    cluster = replace(three_hsms(), hsms=(replace(failed, state=state), *others))
+    ages = {HSMS[0]: own_minutes, HSMS[1]: other_minutes}
+    counts = RemovalCounts(keys={hsm_id: [Sample(NOW - timedelta(minutes=age), 2)] for hsm_id, age in ages.items()})
+    (leaving,) = decide(HSMS[0], None, counts, cluster=cluster).hsms
+    assert ("from before the failure" in leaving.backup_sentence(World().plane.backup_list)) == is_from_before
+
+
+@pytest.mark.parametrize(("counts", "has_settled"), [((2, 2, 3), False), ((2, *[3] * 7), True)])
+def test_counts_have_not_settled_just_after_a_change(counts, has_settled):
+    samples = {HSMS[0]: minutely(*counts), HSMS[1]: minutely(3, 3, 3)}
+    assert CountsOverTime(HSMS[0], {HSMS[1]}, samples).has_settled == has_settled
+
+
+@pytest.mark.parametrize("staying_ids", [set(), {HSMS[1]}])
+def test_a_stored_surplus_ends_only_by_a_comparison_with_another_hsm(staying_ids):
+    decision = SimpleNamespace(staying_ids=staying_ids)
+    hsm = SimpleNamespace(hsm_id=HSMS[0], counts=RemovalCounts(), doubt="", decision=decision)
+    assert _was_compared(hsm, SimpleNamespace(has_user=False)) == bool(staying_ids)
+
+
+@pytest.mark.parametrize(("extra_users", "is_explained"), [(0, False), (1, True), (2, False)])
+def test_the_problem_of_one_user_explains_a_surplus_of_exactly_one(extra_users, is_explained):
+    finding = SimpleNamespace(is_partial=True, hsms=HSMS[1:], subject=SimpleNamespace(topic=Topic.USERS))
+    decision = SimpleNamespace(unshown=[SimpleNamespace(finding=finding)], staying_ids={*HSMS[1:]})
+    hsm = SimpleNamespace(decision=decision, extra_users=extra_users)
+    assert _has_own_problem(CopyAtRisk("", "", is_user=True), hsm) == is_explained

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 from support.host.memory_clients import ADMIN_PASSWORD, MemoryConsole, MemoryConsoles, MemorySession, Stored
 from support.state.remembered import keep, said
-from support.world import CLUSTER, HSMS
+from support.sync.decision import minutely
+from support.world import CLUSTER, HSMS, NOW, three_hsms
 from support.world_faults import SICK, USER, healthy
 
 from hsmctl.base.errors import Denied, Unreachable
@@ -17,8 +18,11 @@ from hsmctl.cluster.hsms import Hsms
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.state.rules.observation import Subject, Topic
 from hsmctl.sync.evidence.evidence_check import EvidenceChecks
+from hsmctl.sync.removing import last_copy_search
 from hsmctl.sync.removing.removal_check import RemovalCheck
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
+from hsmctl.sync.rules.removing.decision import RemovalCounts
+from hsmctl.sync.rules.removing.listed_copies import why_incomplete
 
 A, B, C = HSMS
 
@@ -212,3 +216,32 @@ def test_a_listing_that_lacks_announced_keys_refuses_the_removal(world, stored):
     check = last_copy_check(world, stored)
     assert not check.holds
     assert "only 1 of 2 keys were listed" in check.why
+
+
+@pytest.mark.parametrize(
+    ("keys", "failures", "why"),
+    [((), {}, ""), (None, {}, "not listed"), ((), {EvidenceLevel.LOGIN: "page 2 failed"}, "page 2 failed")],
+)
+def test_a_search_for_last_copies_is_incomplete_without_a_whole_listing(keys, failures, why):
+    evidence = SimpleNamespace(
+        keys=keys, failures=failures, users=(), unlisted=(), was_cut_short=False, connected=3, members=3
+    )
+    assert why_incomplete(SimpleNamespace(evidence=evidence, findings=(), headline="not listed")) == why
+
+
+@pytest.mark.parametrize(("leaving_count", "extra_users", "is_stored"), [(1, 1, True), (1, 0, False), (2, 1, False)])
+def test_a_preview_stores_a_surplus_of_users_against_all_other_hsms(leaving_count, extra_users, is_stored, monkeypatch):
+    notes = []
+    monkeypatch.setattr(last_copy_search, "remember", lambda *values: notes.extend(values[-1]))
+    last_counts = SimpleNamespace(extra_keys=0, extra_users=extra_users, observation=lambda *_: "note")
+    counts = RemovalCounts(keys={HSMS[0]: minutely(2)})
+    hsm = SimpleNamespace(hsm_id=HSMS[0], is_silent=True, counts=counts, last_counts=lambda: last_counts)
+    search = SimpleNamespace(
+        decision=SimpleNamespace(hsms=[hsm], now=NOW),
+        _leaving=HSMS[:leaving_count],
+        _is_preview=True,
+        _connection=SimpleNamespace(history=None),
+        _cluster=three_hsms(),
+    )
+    last_copy_search.LastCopySearch._note_last_counts(search)
+    assert bool(notes) == is_stored

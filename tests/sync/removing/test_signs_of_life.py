@@ -5,19 +5,24 @@ from dataclasses import replace
 from datetime import timedelta
 
 import pytest
+from support.changes.meanwhile import connect
 from support.model.cloud import Mishaps
 from support.model.faulty_hsm import is_dead, is_mute
 from support.model.last_copies import has_no_host, playing, waits
 from support.model.team import FIRST_HOST, SECOND_HOST, Member, working_team
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.sample_cluster import HSMS, NOW, ZONES, three_hsms
+from support.world import CLUSTER
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.aws.key_store import KeyStore
-from hsmctl.base.errors import ExitCode
+from hsmctl.base.errors import Denied, ExitCode
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.cluster.rules.staying import HealthReports, HostView, HsmLife, expect_life, judge_life
 from hsmctl.net.client_paths import ClientPathReader
+from hsmctl.sync.removing.removal_check import RemovalCheck
 
+pytest_plugins = ["support.changes.fixtures"]
 A, B, C = HSMS
 UNEQUAL = "--allow-unequal test"
 PARK = "cluster scale orders --to 0 --allow-outage test"
@@ -348,3 +353,24 @@ def test_a_key_must_be_on_more_hsms_than_may_be_dead():
         is_dead(scene)
         refused = scene.run(f"hsm remove {leaving_id} {UNEQUAL} --allow-single-az test --dry-run")
         assert "may hold the last copy" in refused.out
+
+
+def failing(error):
+    def fail(*_, **__):
+        raise error
+
+    return fail
+
+
+class DeniedMetrics:
+    def __getattr__(self, name):
+        return failing(Denied("cloudwatch", "not authorized"))
+
+
+@pytest.mark.extended
+def test_an_hsm_is_not_taken_for_working_if_its_health_cannot_be_read(scene_world):
+    connection = connect(scene_world)
+    connection.outside |= {AwsMetrics: DeniedMetrics()}
+    cluster = scene_world.plane.held[CLUSTER]
+    with pytest.raises(Denied):
+        connection.use(RemovalCheck).failed_ids(cluster, cluster.hsms[0])

@@ -1,11 +1,12 @@
-"""The tests of this folder close the gaps that `scripts/guards` finds."""
+"""Fixtures for tests that run commands with `scenes.run`. A file gets them by naming this one in `pytest_plugins`."""
 
 import pytest
 from support.changes.scenes import RealTokens, Scene
 
 
 @pytest.fixture
-def world(tmp_path):
+def scene_world(tmp_path):
+    """The ordinary world in which a scene begins."""
     with Scene("").set_up(tmp_path / "world") as world:
         yield world
 

@@ -11,6 +11,7 @@ from support.world import CLUSTER
 from hsmctl.base.errors import ExitCode
 from hsmctl.cluster.io.approval_bundle import FileBundles
 
+pytest_plugins = ["support.changes.fixtures"]
 pytestmark = pytest.mark.extended
 APPROVERS = ("crypto_user", "ann")
 UNEVEN = "not on every HSM"
@@ -69,22 +70,22 @@ def approve_changes_of_data(world, meanwhile=lambda: None):
         ("key disable data", {"encrypt": False, "decrypt": False}),
     ],
 )
-def test_each_attribute_of_a_key_with_a_quorum_is_changed_with_its_own_approval(world, line, values):
-    requests = approve_changes_of_data(world)
-    happen(world, f"{line} --bundle approve.json")
-    assert values.items() <= world.consoles.cluster.keys[0].attributes.items()
+def test_each_attribute_of_a_key_with_a_quorum_is_changed_with_its_own_approval(scene_world, line, values):
+    requests = approve_changes_of_data(scene_world)
+    happen(scene_world, f"{line} --bundle approve.json")
+    assert values.items() <= scene_world.consoles.cluster.keys[0].attributes.items()
     assert len(requests) == len(values)
 
 
-def test_a_label_that_is_taken_while_the_approvers_sign_is_not_given_twice(world):
-    keys = world.tokens.held[CLUSTER]
-    approve_changes_of_data(world, lambda: keys.append(usable("new")))
-    assert run(world, "key rename data new --bundle approve.json").code == ExitCode.CONFLICT
+def test_a_label_that_is_taken_while_the_approvers_sign_is_not_given_twice(scene_world):
+    keys = scene_world.tokens.held[CLUSTER]
+    approve_changes_of_data(scene_world, lambda: keys.append(usable("new")))
+    assert run(scene_world, "key rename data new --bundle approve.json").code == ExitCode.CONFLICT
     assert keys[0].identity.label == b"data"
 
 
-def test_nobody_is_asked_to_approve_a_label_that_was_taken_after_the_checks(world):
-    requests = approve_changes_of_data(world)
-    colleague = BeforeRecord("step-started", 1, lambda: world.tokens.held[CLUSTER].append(usable("new")))
-    assert run(world, "key rename data new --bundle approve.json", colleague).code == ExitCode.CONFLICT
+def test_nobody_is_asked_to_approve_a_label_that_was_taken_after_the_checks(scene_world):
+    requests = approve_changes_of_data(scene_world)
+    colleague = BeforeRecord("step-started", 1, lambda: scene_world.tokens.held[CLUSTER].append(usable("new")))
+    assert run(scene_world, "key rename data new --bundle approve.json", colleague).code == ExitCode.CONFLICT
     assert requests == []

@@ -26,6 +26,7 @@ from support.world import CLUSTER, HSMS, lab_context
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.base.errors import ExitCode
 
+pytest_plugins = ["support.changes.fixtures"]
 pytestmark = pytest.mark.extended
 UNWRAP = "key unwrap wrapped.bin --by kek --kind aes --label new"
 REPLICATE = f"key copy --replicate --from {CLUSTER} --to {CLONE}"

@@ -1,6 +1,5 @@
 """A host is trusted by its certificate only if a known authority has really issued that to a host of this name."""
 
-import time
 from dataclasses import replace
 
 import pytest
@@ -15,8 +14,8 @@ from host.test_ssh_host_key import HOST, settings, shown
 from support.access.approval_files import write_key
 from support.forked_runs import shell
 
-from hsmctl.base.errors import Denied, UsageError
-from hsmctl.host.io.ssh_host_key import check_host_key, command_lines, known_lines
+from hsmctl.base.errors import Denied
+from hsmctl.host.io.ssh_host_key import check_host_key, known_lines
 
 AUTHORITY = Ed25519PrivateKey.generate()
 HOST_KEY = Ed25519PrivateKey.generate()
@@ -77,8 +76,3 @@ def test_a_signature_with_sha1_is_refused(tmp_path):
     connect(tmp_path, signed_with("rsa-sha2-256"), known_line)
     with pytest.raises(Denied, match="is signed with SHA-1"):
         connect(tmp_path, signed_with("ssh-rsa"), known_line)
-
-
-def test_the_program_that_lists_known_hosts_is_not_searched_on_the_path():
-    with pytest.raises(UsageError, match="not an absolute path"):
-        command_lines(replace(HOST, known_hosts_command="true"), None, time.monotonic() + 600)
