@@ -549,7 +549,7 @@ class ConfirmWindow(Window[Plan | None]):
         """Apply the plan with ^j, and say why typing has no effect."""
         if event.key == "ctrl+j":
             await self.action_apply()
-        elif event.is_printable:
+        elif event.is_printable and event.key not in self.active_bindings:
             self._explain_stray_letter()
 
     def _explain_stray_letter(self) -> None:

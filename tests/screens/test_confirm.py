@@ -39,6 +39,8 @@ LONG = Plan(
 async def test_the_answers_are_there_and_the_rest_is_a_page_away() -> None:
     async with opened() as stage:
         stage.app.push_screen(ConfirmWindow(LONG, done={1}))
+        await stage.sees("► What happens")
+        await stage.pilot.press("tab", "enter")
         await stage.sees("1 failed check cannot be waived", "Cancel", "pgup pgdn scroll")
         await stage.sees_line("1 Create an HSM", "✓ done")
         await stage.misses("Wait for HSM 29")
@@ -51,7 +53,7 @@ async def test_the_answers_are_there_and_the_rest_is_a_page_away() -> None:
 
 async def test_a_step_goes_on_below_where_it_began() -> None:
     async with opened() as stage:
-        stage.app.push_screen(ConfirmWindow(LONG))
+        stage.app.push_screen(ConfirmWindow(replace(LONG, preconditions=())))
         await stage.sees_line("2 Put the password into file")
         assert stage.line("admin.pw").startswith("│  " + " " * 3)
 

@@ -115,7 +115,7 @@ async def test_an_operation_that_is_open_already_stands_in_the_way_and_is_named_
         await _armed_at_cluster(stage)
         await stage.enter("add")
         await stage.sees_line("× Another operation is open on lab")
-        await stage.sees_line("Next: hsmctl operation resume", BEGUN)
+        await stage.sees(" f  Resume", BEGUN)
         await stage.sees("1 failed check cannot be waived")
         assert not stage.app.screen.query("#apply")
 
@@ -267,7 +267,7 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.press("enter")
         await stage.enter("add eu-central-1b")
         await stage.sees("Create an HSM")
-        await stage.press("tab", "enter")
+        await stage.press("shift+tab", "enter")
         await stage.settle()
         await stage.enter("log")
         await stage.sees_line("Step done", "1 create an HSM in eu-central-1b")

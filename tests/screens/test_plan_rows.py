@@ -78,8 +78,8 @@ async def test_the_command_of_a_plan_has_the_typed_reason():
         window = ConfirmWindow(replace(addition(ZONES[:1]), preconditions=(check,)), command="hsmctl hsm add")
         await stage.app.push_screen(window)
         await stage.settle()
-        window.query("Collapsible").last().collapsed = False
         await stage.press("enter", "o", "k")
+        window.query("Collapsible").last().collapsed = False
         await stage.sees("hsmctl hsm add --allow-degraded ok")
 
 

@@ -18,7 +18,7 @@ from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.commands.plan_offer import PlanOffer
 from hsmctl.screens.state.words.plan_wording import PlanWording
-from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
+from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions, PlanReplaced
 from hsmctl.screens.widgets.plan_text import cost_lines
 from hsmctl.sync.removing.holds import ClusterHolds
 
@@ -139,7 +139,7 @@ async def test_a_plan_is_checked_again_with_a_key(tmp_path: Path) -> None:
         await stage.sees("cannot be waived", " f  Release")
         connection.use(ClusterHolds).release(CLUSTER, "they agree")
         await stage.pilot.press("r")
-        await stage.sees("Checked again: no check failed", "to confirm")
+        await stage.sees("Checked again: all checks passed", "to confirm")
 
 
 async def test_a_plan_is_not_applied_after_the_ten_minutes_have_ended(tmp_path: Path) -> None:
@@ -166,3 +166,5 @@ async def test_a_check_that_was_made_in_part_does_not_count_as_passed() -> None:
     async with opened() as stage:
         await stage.app.push_screen(ConfirmWindow(_plan(CREATE, preconditions=checks)))
         await stage.sees("✓ 1 safety check passed", "? 1 check made only in part")
+        stage.app.screen.post_message(PlanReplaced(PlanOffer(_plan(CREATE, preconditions=checks))))
+        await stage.sees("Checked again: no check failed")

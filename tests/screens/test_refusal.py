@@ -86,6 +86,7 @@ async def test_a_fix_with_a_key_has_its_command_only_in_the_details_and_on_y():
         assert "hsmctl hsm" not in stage.text
         await stage.pilot.press("Y")
         await stage.until(lambda: stage.app.clipboard == ADD_HSM, "the copied command")
+        assert "To type a reason" not in stage.text
         await stage.pilot.press("tab", "tab", "enter")
         await stage.sees_line("Fix", ADD_HSM)
 
