@@ -154,6 +154,13 @@ def test_an_added_cross_certificate_leaves_the_path_to_the_known_root(web, days)
     assert "chain" not in web.problems()
 
 
+@pytest.mark.parametrize("root", [[], [ROOT_CERTIFICATE]])
+def test_an_issuer_from_an_unknown_root_does_not_displace_its_twin_from_the_known_one(web, root):
+    said = apply(web, site(ISSUING), ISSUING_CERTIFICATE, ISSUING.certificate(ANCIENT, days=5000), *root)
+    assert not warnings_of(said)
+    assert x509.load_pem_x509_certificates(web.host.files[SERVED].content.encode())[1:] == [ISSUING_CERTIFICATE]
+
+
 def test_the_known_root_does_not_excuse_an_expired_issuer(web):
     assert "is valid only" in apply(web, site(SECOND), SECOND.certificate(ROOT, days=-1), code=ExitCode.CONFLICT)
 

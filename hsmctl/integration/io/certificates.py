@@ -51,9 +51,10 @@ def attach_chain(key: ServiceKey, leaf_pem: str, issuers_pem: str, installed_pem
     first, *others = x509.load_pem_x509_certificates((leaf_pem + issuers_pem).encode())
     installed = certificates_in(installed_pem)
     chain = CertificateChain.of(first, others, now, installed)
-    if chain.fault(now):
-        # An expired cross-certificate is no fault while another path leads to the known root.
-        chain = _path_to_root(first, [*others, *filter(is_root, installed)], now) or chain
+    roots = list(filter(is_root, (*others, *installed)))
+    if chain.fault(now) or not _path_to_root(first, [*chain.intermediates, *roots], now):
+        # A cross-certificate that has expired, or that leads elsewhere, must not displace the path to a known root.
+        chain = _path_to_root(first, [*others, *roots], now) or chain
     if fault := chain.fault(now):
         raise Conflict(f"the certificate chain of {key.label} is not valid", fault, "ask the CA for its current chain")
     return replace(key, certificate=_to_pem(chain.path[0], *chain.intermediates), root=_root_pem(chain))
