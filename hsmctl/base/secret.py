@@ -237,6 +237,13 @@ class Source:
     its arguments, or a name or ARN in AWS."""
     exact: bool = field(default=False, repr=False)
     """Whether what a command prints is used even if it looks like a mistake."""
+    is_option: bool = field(default=False, repr=False, compare=False)
+    """Whether an option names the file. Unlike a setting, it can name no other kind of source."""
+
+    @classmethod
+    def of_option(cls, path: str) -> Self:
+        """Return the file that an option such as `--passphrase-file` names."""
+        return cls(SourceKind.FILE, (path,), is_option=True)
 
     @property
     def is_writable(self) -> bool:
@@ -324,7 +331,7 @@ def read_secret(
         case SourceKind.PROMPT | SourceKind.SECRETS_MANAGER | SourceKind.PARAMETER:
             return ask()
         case SourceKind.FILE:
-            return _from_file(Path(source.where[0]), name)
+            return _from_file(Path(source.where[0]), name, is_option=source.is_option)
         case SourceKind.FD:
             return _from_descriptor(int(source.where[0]))
         case SourceKind.KEYRING:
@@ -365,12 +372,12 @@ def parse_source(raw: object, what: str, folder: Path) -> Source:
     raise UsageError(what, "not a valid secret source", f"sources are {SOURCE_FORMS}")
 
 
-def _from_file(path: Path, name: str) -> Secret:
+def _from_file(path: Path, name: str, *, is_option: bool) -> Secret:
     """Return the content of the file without its last newline; owner and mode are checked on the open file."""
     try:
         with path.open("rb") as stream:
             _check_private(path, stream.fileno())
-            return _from_text(read_limited(stream, str(path)), str(path))
+            return _from_text(read_limited(stream, str(path)), str(path), is_option=is_option)
     except OSError as error:
         raise UsageError(
             str(path), error.strerror or str(error), f"create this file with the {name} (chmod 600)"
@@ -487,11 +494,12 @@ def _from_command(source: Source, seconds: float) -> Secret:
     return _validate_secret(line, what, EXACT_COMMAND)
 
 
-def _from_text(raw: bytes, what: str) -> Secret:
+def _from_text(raw: bytes, what: str, *, is_option: bool = False) -> Secret:
     """Return the secret in a text file: one line, without a byte-order mark and line ends."""
     source = f"{EXACT_PREFIX}cat {shell_word(what)}"
     if_correct = f"if it is correct as it is, {_SET_SOURCE} {shell_word(source)}"
-    if_correct += "; if an option names the file, omit that option and type the secret"
+    if is_option:
+        if_correct = "if it is correct as it is, omit the option that names the file, and type it when asked"
     return _validate_secret(decode_text(raw, what).rstrip("\n"), what, if_correct)
 
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TextIO, TypeVar
 from hsmctl.base.cluster_names import ClusterNames
 from hsmctl.base.command import Command, ShellContext
 from hsmctl.base.errors import Conflict, ExitCode, HsmctlError
-from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, is_stored, read_secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, is_stored, read_secret
 from hsmctl.base.settings import Context, ContextKind, Flags, Settings
 from hsmctl.base.settings.hints import PASSWORD_SOURCE, config_set
 from hsmctl.base.settings.loader import LAB, config_path, folders, load, selected_context
@@ -355,7 +355,7 @@ class Session:
             return ask_mfa_code(prompt)
         file = self._option_text("passphrase_file")
         if file and prompt.kind is PromptKind.PASSPHRASE:
-            return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
+            return read_secret(Source.of_option(file), lambda: ask(prompt))
         if prompt.if_declined:
             self.out.say(f"Press Enter to skip {prompt.owner}; {prompt.if_declined}.")
         hint = self._hint_without_terminal(prompt)

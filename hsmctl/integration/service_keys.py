@@ -15,7 +15,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, UsageError, after_change
 from hsmctl.base.evidence import Failed, Ok
 from hsmctl.base.findings import Finding
-from hsmctl.base.secret import Prompt, PromptKind, Source, SourceKind
+from hsmctl.base.secret import Prompt, PromptKind, Source
 from hsmctl.base.time_limit import seconds_left
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.connection import Connection
@@ -132,7 +132,7 @@ def login_of(connection: Connection, replica: Replica, user: str, password_file:
         return connection.logins.get(replica)
     if user and not context_user:
         raise UsageError(f"crypto user {user}", f"{replica.name} has one user, without a name", "omit the user")
-    source = Source(SourceKind.FILE, (password_file,))
+    source = Source.of_option(password_file)
     if password_file:
         password = connection.logins.secret(source, prompt, replica.cluster_id)
     else:

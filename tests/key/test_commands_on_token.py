@@ -213,6 +213,10 @@ def test_an_encrypted_key_needs_a_private_passphrase_file(world: TokenWorld) -> 
     assert (brought["source"], brought["seen_on"]) == ("EC P-256", ["alpha"])
     (world.folder / "pass").write_text("wrong")
     assert world.run(*words, "--label", "other").code == ExitCode.USAGE
+    (world.folder / "pass").write_text(" open sesame")
+    refusal = world.run(*words, "--label", "other").err
+    assert "omit the option" in refusal
+    assert "exact-command" not in refusal
 
 
 def test_wrapping_with_gcm_is_refused_if_the_token_cannot(world: TokenWorld) -> None:

@@ -11,7 +11,7 @@ from hsmctl.base.clock import Clock
 from hsmctl.base.errors import Conflict, Denied, UsageError
 from hsmctl.base.output_files import check_outputs, write_output
 from hsmctl.base.pem import pem_blocks, read_certificates
-from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind, read_secret
+from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, read_secret
 from hsmctl.base.text_file import read_bytes
 from hsmctl.base.text_format import shell_word
 from hsmctl.change.rules.step_secret import StepSecret
@@ -40,7 +40,7 @@ def make_passphrase_reader(ask: Callable[[Prompt], Secret]) -> Callable[[CaChoic
         file = choice.passphrase_file
         prompt = Prompt(PromptKind.PASSPHRASE, choice.key)
         if file:
-            return read_secret(Source(SourceKind.FILE, (file,)), lambda: ask(prompt))
+            return read_secret(Source.of_option(file), lambda: ask(prompt))
         passphrase = ask(prompt)
         if _has_new_key(choice) and ask(prompt.for_confirmation()) != passphrase:
             raise UsageError(prompt, "the two entries do not match", "try again")
@@ -202,7 +202,7 @@ class NamedAuthorities(Service):
 
     def _passphrase(self, choice: CaChoice) -> Secret:
         logins = self.connection.logins
-        file = Source(SourceKind.FILE, (choice.passphrase_file,))
+        file = Source.of_option(choice.passphrase_file)
         if choice.passphrase_file and file.is_read_once:  # several steps need it, so it is kept like a typed one
             read = make_passphrase_reader(lambda prompt: logins.secret(file, prompt, None))
             return read(replace(choice, passphrase_file=""))

@@ -333,7 +333,7 @@ def passphrase_reader(session: Session, file: str, passphrase_file: Path | None)
     """Return a function that reads the passphrase of `file` from `passphrase_file`, or else prompts for it."""
     source = Source(SourceKind.PROMPT)
     if passphrase_file:
-        source = Source(SourceKind.FILE, (str(passphrase_file),))
+        source = Source.of_option(str(passphrase_file))
     return functools.partial(read_secret, source, lambda: session.connection.ask(Prompt(PromptKind.PASSPHRASE, file)))
 
 
