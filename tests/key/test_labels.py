@@ -282,6 +282,11 @@ def test_a_label_gets_a_tick_only_if_every_hsm_was_asked(unchecked, connected, s
     assert {line.split()[0] for line in lines if "label gone is free" in line} == {sign}
 
 
+def test_a_label_that_not_every_hsm_was_asked_for_gets_a_note_without_a_logger(unchecked):
+    unchecked.consoles.cluster.connected = set(HSMS[:2])
+    assert "note: not checked that label fresh is free" in unchecked.key(CREATING[0], "fresh").err
+
+
 def test_a_renaming_asks_again_when_it_runs(unchecked):
     changes = unchecked.hsmctl(unchecked.context).use(KeyAttributes)
     (step,) = changes.plan_rename(unchecked.scope(), list, b"gone", seconds=30).steps

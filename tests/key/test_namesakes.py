@@ -106,7 +106,7 @@ def test_a_root_whose_key_is_on_the_token_is_kept(world):
     Path("root.pem").write_bytes(ROOT.key_pem + as_pem([ROOT_CERTIFICATE]))
     world.do("key import root.pem --label root --for ca")
     said = import_key(world, "apps", ISSUING, ISSUING_CERTIFICATE, CROSS)
-    assert "both are needed, so have apps renewed" in said
+    assert "meanwhile have apps renewed" in said
     assert "key delete" not in said
 
 
@@ -121,7 +121,9 @@ def test_the_former_key_of_an_own_ca_keeps_its_certificate(world):
 def test_two_cross_certificates_are_both_kept(world):
     import_key(world, "apps", ISSUING, ISSUING_CERTIFICATE)
     said = import_key(world, "tools", ISSUING, ISSUING.certificate(OLDER))
-    assert "both are needed, so have apps, tools renewed" in said
+    assert "meanwhile have apps, tools renewed" in said
+    assert "apps-ca-1 is from CN=Root" in said
+    assert "tools-ca-1 is from CN=Older" in said
     assert "key delete" not in said
 
 

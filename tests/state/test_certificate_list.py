@@ -9,6 +9,7 @@ import pytest
 from support.world import NOW
 
 from hsmctl.state.rules.certificate_list import list_certificates
+from hsmctl.state.rules.certificate_steps import shared_id_fix
 from hsmctl.state.rules.certificates import (
     CertificateKind,
     CertificateReading,
@@ -152,6 +153,20 @@ def test_a_ca_or_a_certificate_without_a_subject_has_no_change_of_key(changes):
 )
 def test_which_certificates_of_one_key_may_share_an_id(old, new, due):
     assert due_names(reading(replace(old, not_after=in_days(200)), replace(new, key_id=old.key_id))) == due
+
+
+@pytest.mark.parametrize(
+    ("has_key_usage", "issued", "step"),
+    [
+        pytest.param(True, [], "key set", id="a root"),
+        pytest.param(False, [OLD], "key set", id="a root of OpenSSL that has issued"),
+        pytest.param(False, [], "--replace", id="a placeholder of OpenSSL"),
+    ],
+)
+def test_only_a_real_ca_keeps_the_certificate_with_its_former_name(has_key_usage, issued, step):
+    old = replace(ENDING_ROOT, has_key_usage=has_key_usage)
+    new = replace(ROOT, subject="CN=B", issuer="CN=B", key_id=old.key_id)
+    assert step in str(shared_id_fix(old, new, [old, new, *issued], "orders", NOW))
 
 
 def test_an_issuer_is_not_needed_by_what_its_namesake_has_issued():

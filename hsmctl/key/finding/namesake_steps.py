@@ -8,8 +8,9 @@ from functools import cache
 from typing import NamedTuple
 
 from hsmctl.base.command import SAME_CLUSTER, Command
+from hsmctl.base.text_format import printable
 from hsmctl.key.finding.stored_chains import StoredChains
-from hsmctl.key.io.certificates import certified_key, validity_period
+from hsmctl.key.io.certificates import certificate_facts, certified_key, validity_period
 from hsmctl.key.io.chains import is_self_signed, readable_certificates
 from hsmctl.key.io.namesakes import Namesakes, new_namesakes
 from hsmctl.token.rules.key import Key
@@ -87,7 +88,7 @@ class NamesakeStep:
         """Return the step in words; `delete` is `key delete` for this token, without arguments."""
         if surplus := self.surplus():
             uris = tuple(map(exact_uris(self._objects), surplus))
-            return f"no stored chain needs {_titles(surplus)}; to finish, run: " + delete.with_changes(*uris)
+            return f"no stored chain needs {_titles(surplus)}; to leave one, run: " + delete.with_changes(*uris)
         newest = self._with_key_of(self._members[-1])
         older = [member for member in self._members if member not in newest]
         users_of_newest = self._users_of(newest)
@@ -95,9 +96,15 @@ class NamesakeStep:
             return f"both are needed until you have {_titles(behind)} renewed under {self._members[-1].title}"
         if older:
             return f"keep {_titles(older)} until that CA is retired; meanwhile {_CHAIN_FILE}"
+        needed = f"both are needed while clients trust different roots ({self._issuer_names()})"
         if users_of_newest:
-            return f"both are needed, so have {_titles(users_of_newest)} renewed by another CA, or {_CHAIN_FILE}"
-        return f"both are needed, so {_CHAIN_FILE}"
+            return f"{needed}; meanwhile have {_titles(users_of_newest)} renewed by another CA, or {_CHAIN_FILE}"
+        return f"{needed}; meanwhile {_CHAIN_FILE}"
+
+    def _issuer_names(self) -> str:
+        """Say who has issued each namesake, so that the operator can tell which one a change of root has left over."""
+        issuers = {member.title: printable(certificate_facts(member.der).issuer) for member in self._members}
+        return "; ".join(f"{title} is from {issuer}" for title, issuer in issuers.items())
 
     def _users_of(self, issuers: Sequence[Key]) -> list[Key]:
         """Return the certificates below these, except those of CAs that are stored only as issuers."""

@@ -410,7 +410,7 @@ def shared_id_warnings(stored: Sequence[StoredCertificate], now: datetime) -> It
             certificates.append(replace(seen, is_dismissed=certificate.is_dismissed))
     for old in certificates:
         if not old.is_dismissed and (successor := successor_with_same_id(old, certificates, now)):
-            fix = shared_id_fix(old, successor, SAME_CLUSTER, now)
+            fix = shared_id_fix(old, successor, certificates, SAME_CLUSTER, now)
             yield f"the old certificate {printable(old.name)} {shared_id_risk(successor)}; " + str(fix)
 
 

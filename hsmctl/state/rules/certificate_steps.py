@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.fix import Fix
 from hsmctl.state.rules.certificates import SeenCertificate
-from hsmctl.state.rules.succession import renews
+from hsmctl.state.rules.succession import renews, serves_as_ca
 from hsmctl.token.rules.key import ObjectClass
 from hsmctl.token.rules.pkcs11_uri import Uri
 
@@ -39,9 +40,11 @@ def shared_id_risk(successor: SeenCertificate) -> str:
     )
 
 
-def shared_id_fix(old: SeenCertificate, successor: SeenCertificate, cluster: str, now: datetime) -> Fix:
+def shared_id_fix(
+    old: SeenCertificate, successor: SeenCertificate, stored: Iterable[SeenCertificate], cluster: str, now: datetime
+) -> Fix:
     """Return the step that leaves the id to the successor. For one key that is the renewal, which keeps the label."""
-    if old.is_authority and not renews(successor, old, now):
+    if serves_as_ca(old, stored) and not renews(successor, old, now):
         move = Command("key set", _uri(old), f"id={old.sha256[:16]}", cluster=cluster)
         return Fix(says="what this CA has issued still needs the old one, so give that another id", command=move)
     if old.key_sha256 != successor.key_sha256 or old.has_key is False:

@@ -48,6 +48,12 @@ def has_issued(issuer: SeenCertificate, other: SeenCertificate) -> bool:
     return issuer.is_authority and is_named and other.subject != issuer.subject
 
 
+def serves_as_ca(certificate: SeenCertificate, stored: Iterable[SeenCertificate]) -> bool:
+    """Return whether it is a CA's certificate, and no placeholder that has issued nothing."""
+    has_issued_any = any(has_issued(certificate, other) for other in stored)
+    return has_issued_any or (certificate.is_authority and not _may_be_placeholder(certificate))
+
+
 def successor_with_same_id(
     old: SeenCertificate, stored: Iterable[SeenCertificate], now: datetime
 ) -> SeenCertificate | None:

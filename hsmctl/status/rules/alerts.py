@@ -162,7 +162,7 @@ FINDING_ALERTS = (
     FindingAlert(
         name="CloudHsmCertificateExpiry",
         summary="A certificate expires or has expired",
-        comment="The exporter reports a certificate 30 days before it expires.",
+        comment="The exporter reports a certificate at most 30 days before it expires.",
         topics=(_T.CERTIFICATE,),
         after="1h",
     ),

@@ -237,7 +237,7 @@ def _stored_renewal_advice(listed: ListedCertificate, facts: Facts) -> Fix:
     reading = _readings(facts)[CertificateKind.STORED, ""]
     certificate = next(stored for stored in reading.certificates if stored.sha256 == listed.sha256)
     if listed.shares_id_with:
-        return shared_id_fix(certificate, listed.shares_id_with, cluster_id, facts.at)
+        return shared_id_fix(certificate, listed.shares_id_with, reading.certificates, cluster_id, facts.at)
     options: dict[str, OptionValue] = {"--label": Blank("NEW_LABEL")}
     if _is_of_a_key(certificate):
         others = [stored for stored in reading.certificates if stored.sha256 != certificate.sha256]

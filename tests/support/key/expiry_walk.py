@@ -79,7 +79,7 @@ class ExpiryWalk:
         self._random.shuffle(tops)
         self._plant("apps", Holder("CN=apps", ca=False), newer, 1000, chain=tops[:1])
         said = self._plant("tools", Holder("CN=tools", ca=False), newer, 1000, chain=tops[1:])
-        self._follow(re.search(r"to finish, run: hsmctl (.*)", said)[1], "namesake deleted")
+        self._follow(re.search(r"to leave one, run: hsmctl (.*)", said)[1], "namesake deleted")
 
     def _one_subject(self) -> None:
         for label, days in (("drivers", 60), ("installers", 1000)):
