@@ -201,8 +201,9 @@ def test_the_name_in_a_host_certificate_may_have_wildcards(tmp_path: Path) -> No
     [
         (("-n", "db1"), "its certificate is for db1, not for 127.0.0.1"),
         (("-n", "*.test,127.0.0.[1]"), "its certificate is for .*, not for 127.0.0.1"),
-        (("-V", "20200101:20210101"), "its certificate expired 202"),
-        (("-V", "20900101:20910101"), "its certificate is valid from 2"),
+        ((), "its certificate names no host"),
+        (("-n", "127.0.0.1", "-V", "20200101:20210101"), "its certificate expired 202"),
+        (("-n", "127.0.0.1", "-V", "20900101:20910101"), "its certificate is valid from 2"),
     ],
 )
 def test_a_host_certificate_for_another_name_or_time_is_refused(

@@ -83,7 +83,9 @@ def host_problem(certificate: SSHCertificate, blob: bytes, name: str) -> str:
     if certificate.type is not SSHCertificateType.HOST:
         return "is for a user, not for a host"
     names = [principal.decode(errors="replace") for principal in certificate.valid_principals]
-    if names and not any(fnmatchcase(name, pattern.replace("[", "[[]")) for pattern in names):  # only * and ?
+    if not names:
+        return "names no host"
+    if not any(fnmatchcase(name, pattern.replace("[", "[[]")) for pattern in names):  # only * and ?
         return f"is for {', '.join(names)}, not for {name}"
     if certificate.critical_options:
         return "has critical options, which host certificates cannot have"
