@@ -204,6 +204,20 @@ def test_a_monitor_without_hosts_shows_what_the_team_has_found(outage, count_onl
     assert f"{SECOND_HOST} did not connect" in alarms(monitor)
 
 
+@pytest.mark.parametrize(("hours", "step"), [(0, "client check"), (25, "sync dismiss")])
+def test_a_monitor_with_fewer_hosts_advises_a_check_before_it_advises_a_dismissal(outage, hours, step):
+    monitor = Member(outage.team, "monitor")
+    context = monitor.context
+    clients = tuple(entry for entry in context.clients if entry.name != SECOND_HOST)
+    sections = context.cluster | {outage.team.orders.cluster_id: ClusterEntry(clients=(FIRST_HOST,))}
+    monitor.context = replace(context, clients=clients, cluster=sections)
+    faults(outage, FIRST_HOST).clear()
+    faults(outage).clear()
+    monitor.clock.sleep(hours * HOUR)
+    run(monitor, SCHEDULED)
+    assert f"next: hsmctl {step} {SECOND_HOST} " in monitor.run("status orders").out
+
+
 def test_the_exporter_names_the_user_because_of_whom_its_check_does_not_count(tmp_path):
     with working_team(has_unlisted_owner=True) as team:
         exporter = Member(team, "exporter")

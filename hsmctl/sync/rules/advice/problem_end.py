@@ -1,8 +1,8 @@
 """Chooses the printed end of a stored problem: the test that ends it, where to run that, and when to dismiss it.
 
     this context can run the test      the test; after a day, or after a pass that has ended nothing, also the dismissal
-    it lacks that host or password     where to run the test, and the dismissal
-    it has no client hosts at all      where to run the test; after a day or such a pass, also the dismissal
+    it lacks that password             where to run the test, and the dismissal
+    it lacks that host                 where to run the test; after a day or such a pass, also the dismissal
 
 A loss that no test can undo has its dismissal among its own steps. A missing key has none while the counts differ.
 """
@@ -97,8 +97,8 @@ class ProblemEnd:
         elif not finding.is_about_host:
             says = "This context does not read the refused password. Correct it, and check from a machine that does."
             says += " If that is not possible, or nothing uses it any more, dismiss the problem."
-        elif finding.context and not self.reach.clients and not self._may_be_over:
-            says = f"this context has no client hosts; check {host} from a machine that has it"
+        elif finding.context and not self._may_be_over:
+            says = f"this context has no client {host}; check it from a machine that has it"
             command = self.test.command
         else:
             says = f"this context has no client {host}; check it from a machine that has it."
