@@ -223,6 +223,17 @@ def test_any_other_nat_gateway_leaves_the_note_which_says_so(section, name, fiel
     assert "counts only if the source is its address or its group" in note.says
 
 
+@pytest.mark.parametrize("admitted", [{"groups": ["sg-hsm"]}, {"cidrs": ["10.1.11.0/24"]}])
+@pytest.mark.parametrize("kind", ["network_load_balancer", "vpc_endpoint"])
+def test_every_note_of_an_empty_range_says_when_its_load_balancer_counts(admitted, kind):
+    document = private_nat_as_client()
+    row(document, "NetworkInterfaces", "eni-nat")["InterfaceType"] = kind
+    admit_only(document, **admitted)
+    (note,) = [finding for finding in check(document, "10.1.9.0/24").findings if finding.invisible]
+    assert note.skips_gateways == (kind == "network_load_balancer")
+    assert ("counts only if" in note.sentence) == note.skips_gateways
+
+
 @pytest.mark.parametrize(("association", "doubt"), [({}, None), ({"PublicIp": "203.0.113.9"}, Invisible.NO_HOSTS)])
 def test_a_nat_gateway_that_was_not_read_is_a_doubt_unless_it_is_public(association, doubt):
     document = behind_unadmitted_nat()

@@ -180,10 +180,9 @@ class _PairCheck:
         pairs = self._merge_results(results)
         if is_vacant and self._is_false_alarm(pairs):
             sentence = f"no host is in {self.client.name} now. To check a future host, give its address as the client."
-            note = _no_hosts_finding(self.client.name, f"{sentence} {WHEN_GATEWAYS_COUNT}.")
-            pairs = self._unchecked_results(
-                replace(note, skips_gateways=has_gateways(self._snapshot, self.client, cidr))
-            )
+            pairs = self._unchecked_results(_no_hosts_finding(self.client.name, sentence))
+        if has_gateways(self._snapshot, self.client, cidr):
+            pairs = tuple(map(_with_gateways_note, pairs))
         return self._with_bystanders(pairs, all_members)
 
     def _check_nat_gateways(self, cidr: Cidr) -> dict[Cidr, tuple[PairResult, ...]]:
@@ -408,6 +407,17 @@ def _blocked_services_finding(interface_ids: Sequence[str]) -> NetFinding:
 def _no_hosts_finding(name: str, sentence: str) -> NetFinding:
     finding = make_finding(FindingCode.CLIENT_NOT_FOUND, Direction.BOTH, sentence, evidence=(name,), fix="")
     return replace(finding, invisible=Invisible.NO_HOSTS)
+
+
+def _with_gateways_note(pair: PairResult) -> PairResult:
+    """Say in each finding that calls a range empty why its NAT gateway or load balancer does not count."""
+    findings = (
+        replace(finding, sentence=f"{finding.sentence} {WHEN_GATEWAYS_COUNT}.", skips_gateways=True)
+        if finding.invisible is Invisible.NO_HOSTS
+        else finding
+        for finding in pair.findings
+    )
+    return replace(pair, findings=tuple(findings))
 
 
 def _no_members_finding(group_id: str, family: int) -> NetFinding:
