@@ -301,6 +301,41 @@ def test_a_firewall_does_not_hide_a_deleted_vpn_while_its_subnet_has_the_sites_r
     assert as_collected(document).verdict == "blocked"
 
 
+def add_blackhole(document: Document, cidr: str) -> Document:
+    dropped = {"DestinationCidrBlock": cidr, "Type": "static", "State": "blackhole"}
+    document["snapshot"]["TgwRoutes"]["tgw-rtb-1"].append(dropped)
+    return document
+
+
+@pytest.mark.parametrize(("cidr", "is_note"), [(SITE, False), ("192.0.0.0/8", True)])
+def test_a_firewall_does_not_hide_a_deleted_vpn_that_has_left_a_blackhole_route(cidr: str, is_note: bool) -> None:
+    document = firewall_before_vpn()
+    lose_tunnels(document)
+    document["snapshot"]["VpnConnections"] = []
+    row(document, "TransitGatewayAttachments", "att-x")["State"] = "deleted"
+    assert is_only_a_note(add_blackhole(document, cidr)) == is_note
+
+
+def test_a_blackhole_route_rules_out_no_tunnel_of_an_appliance_that_sends_nothing_there() -> None:
+    document = scenario("transit") | {"client": scenario("vpn")["client"]}
+    add_arm(document, "in", "vpc-h", "10.0.20.0/28", route(ANYWHERE, "igw-1"))
+    row(document, "RouteTables", "rtb-h")["Routes"].append(route(ANYWHERE, "eni-in"))
+    admit_only(document, SITE)
+    assert is_only_a_note(add_blackhole(document, SITE))
+
+
+def test_the_alarm_of_an_sd_wan_beside_a_dead_vpn_names_the_table_that_ends_it() -> None:
+    document = sd_wan()
+    beside = firewall_before_vpn()
+    lose_tunnels(beside)
+    document["snapshot"]["VpnConnections"] = beside["snapshot"]["VpnConnections"]
+    document["snapshot"]["TransitGatewayAttachments"].append(row(beside, "TransitGatewayAttachments", "att-x"))
+    down = finding(as_collected(document), FindingCode.VPN_TUNNELS_ALL_DOWN)
+    assert down.sentence.endswith("give 192.168.50.7/32 a route of its own to it, also in rtb-in.")
+    row(document, "RouteTables", "rtb-in")["Routes"].append(route("192.168.50.7/32", "eni-in"))
+    assert is_only_a_note(document)
+
+
 def test_a_firewall_does_not_hide_the_way_to_a_link_that_is_not_checked() -> None:
     document = firewall_before_vpn()
     row(document, "TransitGatewayAttachments", "att-x")["ResourceType"] = "connect"

@@ -155,9 +155,12 @@ def middlebox(identifier: str, kind: str, direction: Direction) -> NetFinding:
     return make_finding(FindingCode.RT_MIDDLEBOX, direction, sentence, evidence=(identifier,), fix=fix)
 
 
-def tunnel_advice(path: PacketPath, to_appliance: Route) -> str:
+def tunnel_advice(path: PacketPath, to_appliance: Route, further_table_ids: set[str]) -> str:
     """Return the sentence for an alarm that is false if the appliance has a tunnel to the destination."""
-    return f"If {to_appliance.target} has the tunnel, give {_missing_route_prefix(path)} a route of its own to it."
+    advice = f"If {to_appliance.target} has the tunnel, give {_missing_route_prefix(path)} a route of its own to it"
+    if further_table_ids:
+        return f"{advice}, also in {' and '.join(sorted(further_table_ids))}."
+    return f"{advice}."
 
 
 def routing_loop(subnet_id: str, destination: Endpoint, direction: Direction) -> NetFinding:

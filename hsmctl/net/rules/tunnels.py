@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from enum import Enum, auto
 
-from hsmctl.net.rules.cidr import Address
+from hsmctl.net.rules.cidr import Address, Cidr
 from hsmctl.net.rules.endpoint import Interface
 from hsmctl.net.rules.on_premises import SiteGateway, check_gateway_links, site_gateways
 from hsmctl.net.rules.packet_path import PacketPath
@@ -49,7 +49,7 @@ def _judge_tunnel_to_site(path: PacketPath, vpc_id: str, route: Route) -> Tunnel
     if Serves.YES in answers or (any(table.propagating for table in tables) and answers != {Serves.NO}):
         return Tunnel.RULED_OUT
     is_default = _is_default(route, path.destination.address)
-    if any(_is_as_narrow(choice, route) for choice in _choices(path, other_tables, _GATEWAYS)):
+    if any(_is_as_narrow(choice.cidr, route) for choice in _choices(path, other_tables, _GATEWAYS)):
         return Tunnel.NEEDS_OWN_ROUTE if is_default else Tunnel.RULED_OUT
     if is_default and Serves.UNKNOWN in answers:  # the appliance need not be in the HSM's VPC
         return Tunnel.NEEDS_OWN_ROUTE
@@ -72,9 +72,14 @@ def _judge_tunnel_to_vpc(path: PacketPath, vpc_id: str, route: Route) -> Tunnel:
         return Tunnel.RULED_OUT
     if _is_default(route, path.destination.address):
         return Tunnel.NEEDS_OWN_ROUTE
-    if any(_is_as_narrow(choice, route) for choice in _choices(path, tables, kinds)):
+    if any(_is_as_narrow(choice.cidr, route) for choice in _choices(path, tables, kinds)):
         return Tunnel.RULED_OUT
     return Tunnel.POSSIBLE
+
+
+def tables_to_gateways(path: PacketPath, route: Route) -> set[str]:
+    """Return the ids of the tables of the appliance's own subnets that send the packet to a gateway."""
+    return {table.id for table in _own_tables(path.snapshot, route) if any(_choices(path, [table], _GATEWAYS))}
 
 
 def far_end_of_tunnel(path: PacketPath) -> Interface | None:
@@ -115,7 +120,8 @@ def is_nat_instance(path: PacketPath, vpc_id: str, route: Route) -> bool:
 def _may_serve(path: PacketPath, vpc_id: str, gateway_id: str, to_appliance: Route) -> bool:
     """Return whether a gateway of this VPC may lead to the site, or may have done so before a fault.
 
-    That holds for one that is deleted or hidden, and for a virtual private gateway that has lost all its links.
+    That holds for one that is deleted or hidden, and for a virtual private gateway that has lost all its links. A
+    transit gateway keeps the static route of a deleted link, as a blackhole route.
     """
     snapshot = path.snapshot
     site = path.destination
@@ -127,6 +133,9 @@ def _may_serve(path: PacketPath, vpc_id: str, gateway_id: str, to_appliance: Rou
     if attachment is None or attachment.table_id not in snapshot.transit_tables:
         return True
     onward = choose_transit_route(snapshot.transit_tables[attachment.table_id], site.address)
+    is_dropped = onward and onward.state == "blackhole" and _is_as_narrow(onward.cidr, to_appliance)
+    if is_dropped and tables_to_gateways(path, to_appliance):
+        return True
     next_hop_ids = [hop_id for hop_id, _, _ in onward.attachments] if onward and onward.cidr.bits else []
     if attachment.id not in next_hop_ids and (next_hop_ids or _is_handed_over(path, gateway_id, to_appliance)):
         return True
@@ -144,7 +153,7 @@ def _is_handed_over(path: PacketPath, gateway_id: str, to_appliance: Route) -> b
     choices = _choices(path, _own_tables(path.snapshot, to_appliance), _GATEWAYS)
     return any(
         choice.route.target == gateway_id
-        and _is_as_narrow(choice, to_appliance)
+        and _is_as_narrow(choice.cidr, to_appliance)
         and not choice.cidr.holds(path.flow.source.address)
         for choice in choices
     )
@@ -160,9 +169,9 @@ def _is_default(route: Route, address: Address) -> bool:
     return not any(cidr.bits and cidr.holds(address) for cidr in route.cidrs)
 
 
-def _is_as_narrow(choice: RouteChoice, to_appliance: Route) -> bool:
+def _is_as_narrow(prefix: Cidr, to_appliance: Route) -> bool:
     """A wider route in another table, such as a default route, says nothing about this destination."""
-    return any(cidr.covers(choice.cidr) for cidr in to_appliance.cidrs)
+    return any(cidr.covers(prefix) for cidr in to_appliance.cidrs)
 
 
 def _choices(path: PacketPath, tables: Collection[RouteTable], kinds: Collection[TargetKind]) -> Iterator[RouteChoice]:

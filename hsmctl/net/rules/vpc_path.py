@@ -63,7 +63,14 @@ from hsmctl.net.rules.security_group import GroupReferences
 from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_path import enter_from_hidden_network, enter_from_site, enter_from_subnet
-from hsmctl.net.rules.tunnels import Tunnel, far_end_of_tunnel, has_lost_way_back, is_nat_instance, judge_tunnel
+from hsmctl.net.rules.tunnels import (
+    Tunnel,
+    far_end_of_tunnel,
+    has_lost_way_back,
+    is_nat_instance,
+    judge_tunnel,
+    tables_to_gateways,
+)
 
 
 def follow_from_subnet(snapshot: Snapshot, flow: PacketFlow) -> PacketPath:
@@ -124,6 +131,8 @@ def follow_from_site(snapshot: Snapshot, flow: PacketFlow, reply: PacketPath) ->
             step.findings = [
                 withhold_fix(finding, "the client may be behind another link") for finding in step.findings
             ]
+    for advice in reply.tunnel_advice.values():  # a request through the appliance's tunnel would pass no such gateway
+        best.tunnel_advice |= {finding.sentence: advice for finding in best.findings if finding.blocks}
     return best
 
 
@@ -365,7 +374,7 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
     else:
         _pass_appliance(path, subnet, route, may_have_tunnel=tunnel is Tunnel.POSSIBLE)
     if tunnel is Tunnel.NEEDS_OWN_ROUTE:
-        advice = tunnel_advice(path, route)
+        advice = tunnel_advice(path, route, tables_to_gateways(path, route))
         for finding in set(path.findings) - earlier_findings:
             if finding.blocks and route.target not in finding.evidence[:1]:  # the appliance's own faults stay
                 path.tunnel_advice[finding.sentence] = advice
