@@ -77,7 +77,6 @@ class SupervisorCalls:
             "harden": self._harden,
             "slow": self._slow_down,
             "stop": self._stop,
-            "stop_workload": self._stop_workload,
             "inject": self._inject,
             "clear": self._clear,
             "clone_for": self._clone_for,
@@ -99,10 +98,6 @@ class SupervisorCalls:
             "waiting": self._fleet.replicator.backlog().get(hsm_id, 0),
             "faults": [fault.name for fault in self._injector.active.all() if hsm_id in fault.hsms],
         }
-
-    def _stop_workload(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
-        self._workload.stop()
-        return {}
 
     def _repair(self, _: Mapping[str, Any]) -> Mapping[str, Any]:
         """Restart the HSM processes and client hosts that have died."""

@@ -6,18 +6,15 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime, timedelta
 from itertools import cycle
 
-import boto3
 import pytest
 from support.forked_runs import ANY, hsmctl
 from support.healthy.checks import CRON_LINE, NAGIOS_LINES
 from support.lab.rehearsal import rehearsal
 from support.routine.watch import EXPORTER
 
-from hsmctl.lab.commands import _require_supervisor
-from hsmctl.lab.folder import LabFolder
+from hsmctl.cluster.rules.count_gaps import SETTLED
 
 pytestmark = pytest.mark.slow
 
@@ -46,7 +43,8 @@ JOBS = (
 )
 _PAUSE_SECONDS = 2
 _MOST_REPEATS = 20
-_COPY_SECONDS = 10
+_COUNTED_SECONDS = SETTLED.total_seconds() + 120
+"""A few minutes of a new HSM's counts cannot tell a key that is being copied from a missing one, and stop a removal."""
 
 
 def say(text: str) -> None:
@@ -80,44 +78,8 @@ def do_job(line: str) -> None:
     pytest.fail(ended.text)
 
 
-def let_counts_settle(folder, cluster_id: str) -> None:
-    """Stop the applications, and wait until their last key is counted on every HSM.
-
-    A few minutes of counts cannot tell a key that is being copied from a missing one, so either stops a deletion.
-    """
-    _require_supervisor(LabFolder(folder / "lab")).call("stop_workload")
-    copied_at = datetime.now(UTC) + timedelta(seconds=_COPY_SECONDS)
-    first_minute = copied_at.replace(second=0, microsecond=0) + timedelta(minutes=1)
-    end = first_minute + timedelta(minutes=10)
-    hsm_ids = hsmctl("hsm list -o name").out.split()
-    cloudwatch = boto3.Session().client("cloudwatch")
-    while True:
-        counts = {hsm_id: last_count(cloudwatch, cluster_id, hsm_id, first_minute) for hsm_id in hsm_ids}
-        if None not in counts.values() and len(set(counts.values())) == 1:
-            return
-        assert datetime.now(UTC) < end, f"the counts stay different: {counts}"
-        time.sleep(_PAUSE_SECONDS)
-
-
-def last_count(cloudwatch, cluster_id: str, hsm_id: str, since: datetime) -> float | None:
-    """Return an HSM's newest count of a full minute since then. The cluster's statistics hide a missing value."""
-    end = datetime.now(UTC).replace(second=0, microsecond=0)
-    if end <= since:
-        return None
-    points = cloudwatch.get_metric_statistics(
-        Namespace="AWS/CloudHSM",
-        MetricName="HsmKeysTokenOccupied",
-        Dimensions=[{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}],
-        StartTime=since,
-        EndTime=end,
-        Period=60,
-        Statistics=["Maximum"],
-    )["Datapoints"]
-    return max(points, key=lambda point: point["Timestamp"])["Maximum"] if points else None
-
-
 def test_scheduled_lines_are_quiet_during_twenty_jobs():
-    options = f"--hsms 2 --seed-keys 2 --workload --copy-time {_COPY_SECONDS}s --delay 10"
+    options = "--hsms 2 --seed-keys 2 --workload --copy-time 10s --delay 10"
     with rehearsal(options) as lab, ThreadPoolExecutor(1) as pool:
         lab.add_settings(f'state = "s3://hsmctl-lab/team"\npasswords.billing = {{ file = "{lab.folder}/billing" }}')
         lab.add_settings('count_only_users = ["batch_cu"]')
@@ -126,12 +88,15 @@ def test_scheduled_lines_are_quiet_during_twenty_jobs():
         ids = {noun: hsmctl(f"{noun} list -o name").out.split()[0] for noun in ("cluster", "hsm", "backup")}
         stop = threading.Event()
         watching = pool.submit(monitor, lab.folder, stop)
+        counted_at = 0.0
         try:
             for job in JOBS:
                 say(job)
                 if job.startswith("hsm remove"):
-                    let_counts_settle(lab.folder, ids["cluster"])
+                    time.sleep(max(0, counted_at - time.monotonic()))
                 do_job(job.format(**ids, end=ids["cluster"][-6:]))
+                if job.startswith("hsm add"):
+                    counted_at = time.monotonic() + _COUNTED_SECONDS
         finally:
             stop.set()
         runs = watching.result()
