@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 
 from acceptance_run.answer_steps import connected_hsms
-from acceptance_run.errors import StepFailed
+from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.key_steps import judge_ml_dsa_refusal
-from acceptance_run.trial import CLIENT, Trial, command_failure
+from acceptance_run.trial import CLIENT, Trial, command_failure, reports_outage
 
 
 def check_sync(trial: Trial) -> None:
@@ -51,3 +51,6 @@ def run_doctor(trial: Trial) -> None:
     judge_ml_dsa_refusal(trial)
     if trial.doctor["cluster"] is None:
         raise StepFailed("doctor has tested no cluster")
+    has_gaps = any("no usable answer" in result["says"] for result in trial.doctor["assumptions"])
+    if has_gaps and reports_outage(ended):
+        raise ConnectionLost("doctor lost a connection, and left assumptions untested")

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.keywrap import InvalidUnwrap, aes_key_unwrap_with_padding
 
 from acceptance_run.errors import StepFailed
-from acceptance_run.trial import MESSAGE, Trial
+from acceptance_run.trial import MESSAGE, Trial, command_failure, reports_outage
 
 _GCM_IV_BYTES = 12
 _WRONG_NUMBERS = frozenset(
@@ -93,6 +93,8 @@ def try_ml_dsa(trial: Trial) -> None:
     )
     for line in lines:
         ended = trial.ask_hsmctl(f"{line} --cluster {trial.cluster_id}")
+        if ended.code and reports_outage(ended):
+            raise command_failure(line, ended)
         if ended.code:
             codes = re.findall(r"\bCKR_[A-Z_]+", ended.errors)
             trial.ml_dsa_errors = codes

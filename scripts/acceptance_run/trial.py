@@ -36,7 +36,7 @@ STATE_SECONDS = 30 * MINUTE
 """How long AWS may take to reach a state."""
 _COMMAND_SECONDS = 90 * MINUTE
 _LOST = re.compile(
-    r"check the network and the endpoint|AWS session expired|no answer from"
+    r"check the network and the endpoint|AWS session expired|no answer from|cannot be reached (?:at|through)"
     r"|connection.{0,60}(?:lost|closed|reset|refused)",
     re.IGNORECASE,
 )
@@ -244,9 +244,14 @@ def command_failure(line: str, ended: Ended) -> StepFailed:
     how = "did not end in time" if ended.code == TIMED_OUT else f"exited with {ended.code}"
     lines = [text for text in f"{ended.errors}\n{ended.out}".splitlines() if text.strip()]
     messages = [text for text in lines if text.lstrip().startswith(("hsmctl:", "×", '{"error"', '"says"'))]
-    is_lost = ended.code in (ExitCode.UNKNOWN, ExitCode.DENIED) and _LOST.search(ended.errors)
+    is_lost = ended.code in (ExitCode.UNKNOWN, ExitCode.DENIED) and reports_outage(ended)
     kind = ConnectionLost if is_lost else StepFailed
     return kind(f"hsmctl {_verb(line)} {how}", "\n".join(messages or lines[-3:]))
+
+
+def reports_outage(ended: Ended) -> bool:
+    """Return whether a command of hsmctl tells of an outage, in its error or among its results."""
+    return bool(_LOST.search(" ".join(f"{ended.errors} {ended.out}".split())))
 
 
 def _verb(line: str) -> str:

@@ -1,6 +1,7 @@
 """What follows a failure in scripts/acceptance: a wait, a retry, a question, a fallback, and the saved report."""
 
 import copy
+import json
 import os
 import pty
 import subprocess
@@ -11,7 +12,7 @@ import pytest
 from botocore.exceptions import EndpointConnectionError
 from support.acceptance.made_up import refusal
 
-from acceptance_run import change_steps, key_steps, steps
+from acceptance_run import change_steps, check_steps, key_steps, steps
 from acceptance_run.clean_up import CleanUp
 from acceptance_run.errors import OverLimit, OwnerStopped, StepFailed
 from acceptance_run.findings import Verdict
@@ -158,11 +159,59 @@ def test_what_was_concluded_during_an_outage_is_discarded(trial, time):
     assert trial.findings.decisive("cli-answers").verdict is Verdict.CONFIRMED
 
 
-def test_a_command_is_repeated_whose_outage_was_over_when_it_ended(trial):
-    lost = Ended(3, b"", "hsmctl: cloudhsm:DescribeClusters: closed\nhint: check the network and the endpoint")
+@pytest.mark.parametrize(
+    "lost",
+    [
+        Ended(3, b"", "hsmctl: cloudhsm:DescribeClusters: closed\nhint: check the network and the endpoint"),
+        Ended(3, b"? spare cannot be\n  reached at spare.internal:22: timed out", ""),
+    ],
+)
+def test_a_command_is_repeated_whose_outage_was_over_when_it_ended(trial, lost):
     answers = [lost]
     trial.programs.answer = lambda line: answers.pop() if answers else Ended(0, b"", "")
     assert run(trial, Step("status", lambda trial: trial.hsmctl("status")))["status"].outcome == "passed"
+
+
+NO_ANSWER = {"name": "cli-config", "level": "unknown", "says": "not tested: there was no usable answer"}
+PASSED = {"name": "cli-config", "level": "ok", "says": "it reads the file"}
+CUT = b"login: the connection closed before the result arrived"
+
+
+def run_doctor(trial, *answers):
+    """Each answer is a result and what is printed. The last one is repeated."""
+    remaining = list(answers)
+
+    def hsmctl(line):
+        if not line.startswith("doctor"):
+            return Ended(0, b"", "")
+        result, printed = remaining.pop(0) if remaining else answers[-1]
+        (trial.folder / "doctor.json").write_text(json.dumps({"cluster": {}, "assumptions": [result]}))
+        return Ended(0, printed, "")
+
+    trial.programs.answer = hsmctl
+    return run(trial, Step("doctor", check_steps.run_doctor))["doctor"]
+
+
+def test_doctor_is_repeated_if_a_short_outage_left_assumptions_untested(trial):
+    assert run_doctor(trial, (NO_ANSWER, CUT), (PASSED, b"")).outcome == "passed"
+    assert trial.findings.decisive("cli-config").verdict is Verdict.CONFIRMED
+
+
+@pytest.mark.parametrize("answer", [(NO_ANSWER, b""), (PASSED, CUT)])
+def test_doctor_is_not_repeated_without_both_a_gap_and_an_outage(trial, answer):
+    assert run_doctor(trial, answer).retries == []
+
+
+def test_the_last_report_of_doctor_stays_if_it_always_loses_its_connection(trial):
+    assert run_doctor(trial, (NO_ANSWER, CUT)).outcome == "failed"
+    assert trial.findings.evidence["cli-config"]
+
+
+def test_a_short_outage_is_not_taken_for_a_refusal_of_ml_dsa(trial):
+    answers = [Ended(7, b"", "CKR_MECHANISM_INVALID"), Ended(3, b"", CUT.decode())]
+    trial.programs.answer = lambda line: answers.pop() if line.startswith("key") else Ended(0, b"", "")
+    run(trial, Step("ml-dsa", key_steps.try_ml_dsa))
+    assert trial.ml_dsa_errors == ["CKR_MECHANISM_INVALID"]
 
 
 def test_an_interrupted_change_is_resumed_and_not_begun_again(trial, time):
