@@ -29,7 +29,8 @@ host name that may be published: it sets up a web server, and works in /srv/hsmc
                   which has the roster), a refused password of their own (`laptop`) and a wrong CA on `local` (`runner`)
     unresolved/   a lab, and machines that have seen a surplus on an HSM that has left since (`surplus`), a host that
                   did not connect (`connection`) or start its library (`library`), and a restore test that failed,
-                  passed and failed again (`drills`); `renewal` has replaced a certificate that was valid for a day
+                  passed and failed again (`drills`); `renewal` has replaced a certificate that was valid for a day,
+                  and `hidden` has seen the surplus beside a listed key that other HSMs lacked
     config.toml   a configuration with every key
 """
 
@@ -286,14 +287,25 @@ def lose_a_surplus(program: list[str]) -> None:
     hsm = run(program, "hsm", "list", "-o", "name", env=UNRESOLVED).split()[-1]
     run(program, "lab", "fault", "inject", "key-sole", "--hsm", hsm, "--key", "db-kek-000", env=UNRESOLVED)
     run(program, "sync", "check", "--via", "control", codes=(0, 1), env=machine)  # an idle lab counts on request
+    hide_a_surplus(program, hsm)
     time.sleep(60 - time.time() % 60)  # or the next request replaces those counts
     run(program, "lab", "fault", "inject", "node-down", "--hsm", hsm, env=UNRESOLVED)
     run(program, "lab", "fault", "inject", "hsm-degraded", "--hsm", hsm, env=UNRESOLVED)
     run(program, "sync", "check", "--via", "control", codes=(0, 1), env=machine)
+    run(program, "sync", "check", "--via", "control", codes=(0, 1), env=unresolved_on("hidden"))
     cloudhsm = lab_bucket.lab_client(run(program, "lab", "env", env=UNRESOLVED), "cloudhsmv2")
     cloudhsm.delete_hsm(ClusterId=cluster, HsmId=hsm)
     run(program, "hsm", "wait", "--timeout", "1m", env=UNRESOLVED)
     run(program, "client", "configure", "--all", env=UNRESOLVED)
+
+
+def hide_a_surplus(program: list[str], hsm: str) -> None:
+    """Let another machine list a key that one of the other HSMs lacks, and copy that key back."""
+    other = next(name for name in run(program, "hsm", "list", "-o", "name", env=UNRESOLVED).split() if name != hsm)
+    inject = ("lab", "fault", "inject", "key-missing", "--hsm", other, "--key", "tls-web-001", "-o", "name")
+    fault = run(program, *inject, env=UNRESOLVED).strip()
+    run(program, "sync", "check", "--via", "login", codes=(1,), env=unresolved_on("hidden"))
+    run(program, "lab", "fault", "clear", fault, env=UNRESOLVED)
 
 
 def fail_host_tests(program: list[str]) -> None:

@@ -147,6 +147,14 @@ def test_the_roster_knows_the_hsm_that_aws_has_replaced(stored: Player) -> None:
     assert len(list(own.replacements())) == 1
 
 
+@pytest.mark.parametrize("stored", stored_since("0.10.0"), indirect=True, ids=lambda path: path.name)
+def test_the_outline_of_a_cluster_has_what_its_restore_needs(stored: Player) -> None:
+    (outline,) = RosterFiles(stored.folder / "owners" / "monitor" / "rosters").outlines("us-east-1").values()
+    assert outline.name == "lab"
+    assert sorted(outline.subnets) == ["us-east-1a", "us-east-1b"]
+    assert outline.retention_days == 90
+
+
 def test_checks_holds_and_refused_pins_are_read(stored: Player) -> None:
     assert {check["verdict"] for check in answer(stored, "sync history --since 36500d")} == {"no difference seen"}
     assert [hold["reason"] for hold in answer(stored, "sync hold list")] == ["a key is on one HSM only"]

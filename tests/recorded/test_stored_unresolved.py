@@ -1,7 +1,7 @@
 """A surplus, failed tests of a host and of a backup, and a replaced certificate, as an earlier version stored them."""
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from datetime import UTC, datetime
 
 import pytest
@@ -14,7 +14,10 @@ from hsmctl.cluster.rules.past_drills import PastDrill, past_drills, unresolved_
 from hsmctl.host.rules.client_check import LIBRARY, ClientAspect
 from hsmctl.state.io.history_file import SqliteHistory
 from hsmctl.state.recall import recall
+from hsmctl.state.rules.observation import Observation
 from hsmctl.state.rules.open_problems import OpenProblem, unclosed_problems
+from hsmctl.state.rules.roster import Roster
+from hsmctl.sync.rules.removing.healed_surplus import may_have_healed
 from hsmctl.sync.rules.removing.surplus import open_surpluses
 
 pytestmark = pytest.mark.extended
@@ -37,11 +40,14 @@ def drills_of(player: Player) -> tuple[PastDrill, ...]:
     return past_drills(map(json.loads, lines))
 
 
-def problems_on(player: Player, machine: str) -> list[OpenProblem]:
-    """The open problems that a machine has stored."""
+def observations_on(player: Player, machine: str) -> Sequence[Observation]:
     history = SqliteHistory(player.folder / machine / "history.sqlite")
     cluster_id = drills_of(player)[0].cluster_id
-    return unclosed_problems(recall(history, cluster_id, datetime.now(UTC)).observations)
+    return recall(history, cluster_id, datetime.now(UTC)).observations
+
+
+def problems_on(player: Player, machine: str) -> list[OpenProblem]:
+    return unclosed_problems(observations_on(player, machine))
 
 
 def failing_status(player: Player, machine: str, codes: Collection[int] = (ExitCode.NO,)) -> str:
@@ -79,6 +85,15 @@ def test_a_failed_test_of_a_host_is_shown(stored: Player, machine: str, says: st
 def test_a_surplus_is_read(stored: Player) -> None:
     (surplus,) = open_surpluses(problems_on(stored, "surplus")).values()
     assert "1 more key" in surplus.finding.says
+
+
+@pytest.mark.parametrize("stored", stored_since("0.10.0"), indirect=True, ids=lambda path: path.name)
+def test_a_surplus_beside_a_missing_key_cannot_have_healed(stored: Player) -> None:
+    observations = observations_on(stored, "hidden")
+    (surplus,) = open_surpluses(unclosed_problems(observations)).values()
+    notes = [note for note in observations if any("beside a missing key" in name for name in note.details)]
+    assert may_have_healed(surplus, Roster(), [])
+    assert not may_have_healed(surplus, Roster(), notes)
 
 
 @with_lab
