@@ -66,8 +66,10 @@ class SafetyChecks(Service):
     def before_removal(self, cluster: Cluster, leaving: Removal, waivers: Waivers) -> tuple[Precondition, ...]:
         """Run the checks for deleting HSMs. If no ACTIVE HSM remains, the cluster's keys must be restorable."""
         checks = list(_ALWAYS)
+        keyless_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm.creation_failed}
         if safety_checks.has_keys(cluster):
-            checks.append(SafetyCheck.COUNTS)
+            if not leaving.hsm_ids <= keyless_ids:
+                checks.append(SafetyCheck.COUNTS)
             if not sum(leaving.left(cluster).values()) and safety_checks.has_keys_on_hsms(cluster):
                 checks += _BEFORE_LAST_HSM
         return self.check_removal(cluster, leaving, checks, waivers)

@@ -407,6 +407,16 @@ def test_scaling_replaces_an_hsm_that_aws_could_not_create(tmp_path: Path) -> No
     assert [hsm.state for hsm in outside.plane.held[CLUSTER].hsms] == [HsmState.ACTIVE] * 3
 
 
+@pytest.mark.parametrize(("names", "is_compared"), [(["hsm-ddddddddddd"], False), (["hsm-ddddddddddd", HSMS[0]], True)])
+def test_key_counts_do_not_keep_an_hsm_that_aws_could_not_create(tmp_path: Path, names, is_compared) -> None:
+    cluster = four()
+    failed = replace(cluster.hsms[3], state=HsmState.DEGRADED, message=CREATION_FAILED)
+    _, connection = opened(replace(cluster, hsms=(*cluster.hsms[:3], failed)), tmp_path)
+    plan = connection.use(Hsms).plan_remove(connection.account.cluster_or_only(None), names, {})
+    checks = {check.key for step in plan.steps for check in step.preconditions}
+    assert (SafetyCheck.COUNTS in checks) is is_compared
+
+
 def test_removing_the_only_hsm_needs_and_awaits_no_backup_if_aws_could_not_create_it(tmp_path: Path) -> None:
     cluster = world.three_hsms()
     failed = replace(cluster.hsms[0], state=HsmState.DEGRADED, message=CREATION_FAILED)

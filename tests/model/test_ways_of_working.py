@@ -251,6 +251,15 @@ def test_an_hsm_that_was_never_counted_may_be_new():
         assert "hsm add" not in scene.run("status orders").out
 
 
+def test_a_replacement_that_has_waited_in_vain_for_equal_counts_is_abandoned_for_the_repair():
+    with working(stored, stored) as scene:
+        healthy_id = next(hsm_id for hsm_id in scene.cluster.hsms if hsm_id != scene.faulty)
+        scene.cloud.after_creation = lambda _: lacks_key(scene)
+        operator = Operator(scene)
+        assert operator.run(f"hsm replace {healthy_id} --cluster orders --update-clients").code == ExitCode.UNKNOWN
+        assert "next: hsmctl operation abandon" in scene.run("sync check orders").out
+
+
 def test_a_replacement_that_counts_on_a_failed_hsm_is_abandoned_for_its_repair():
     with working(stored, stored) as scene:
         first, second, third = scene.cluster.hsms

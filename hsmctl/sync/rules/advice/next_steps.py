@@ -30,6 +30,7 @@ from hsmctl.base.fix import Fix
 from hsmctl.base.settings.hints import ClusterSection
 from hsmctl.base.text_format import pluralize, printable, short_label
 from hsmctl.change.rules.interlock import LAST_COPY_WAIVER, UNCHECKED_WAIVER
+from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.count_gaps import SETTLED
 from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 from hsmctl.cluster.rules.intended_size import REDUNDANT_MINIMUM, IntendedSize
@@ -130,7 +131,7 @@ def with_resumption(steps: Steps, situation: Situation) -> Steps:
 
 
 def _ending_step(operation_id: str, situation: Situation) -> NextStep:
-    """Return the step that resumes an operation, or abandons one whose deletion counts on an HSM that has failed.
+    """Return the step that resumes an operation, or abandons one that cannot end before a repair.
 
     A repair is always resumed, because it ends by itself if it is refused.
     """
@@ -139,12 +140,19 @@ def _ending_step(operation_id: str, situation: Situation) -> NextStep:
         leaving_ids = {deletion.hsm for deletion in hsm_deletions(record.step for record in operation.left)}
         kept_ids = [hsm.hsm_id for hsm in situation.failed_hsms if hsm.hsm_id not in leaving_ids]
         if leaving_ids and kept_ids:
-            options = {"--reason": f"{some_hsms(kept_ids)} failed"}
-            command = Command("operation abandon", operation_id, cluster=None, options=options)
-            says = f"It blocks other changes, and cannot delete an HSM before the repair of {some_hsms(kept_ids)}."
-            return NextStep(StepAction.REPAIR, "Abandon the operation", says, command, due=True)
+            obstacle = f"cannot delete an HSM before the repair of {some_hsms(kept_ids)}"
+            return _abandoning_step(operation_id, f"{some_hsms(kept_ids)} failed", obstacle)
+        failed_actions = [record.step.action for record in operation.left if record.error]
+        if ClusterAction.WAIT_COUNTS in failed_actions and situation.key_problems:
+            return _abandoning_step(operation_id, "the keys differ", "has waited in vain for equal numbers of keys")
     command = Command("operation resume", operation_id, cluster=None)
     return NextStep(StepAction.REPAIR, "Resume the operation", "It blocks other changes.", command, due=True)
+
+
+def _abandoning_step(operation_id: str, reason: str, obstacle: str) -> NextStep:
+    command = Command("operation abandon", operation_id, cluster=None, options={"--reason": reason})
+    says = f"It blocks other changes, and {obstacle}."
+    return NextStep(StepAction.REPAIR, "Abandon the operation", says, command, due=True)
 
 
 def _due_verbs(steps: Steps) -> list[str]:
