@@ -13,6 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from support import fork_server
+from support.model.harm import take_harms
 from support.screens.style_cache import share_parsed_styles
 from support.suggested_commands import watch_suggestions
 from support.suite.reapers import join_reapers
@@ -93,6 +94,13 @@ def _check_suggested_commands():
     yield
     faults = take_suggestion_faults()
     assert not faults, "\n".join(faults)
+
+
+@pytest.fixture(autouse=True)
+def _refuse_harm_in_the_model():
+    yield
+    harms = take_harms()
+    assert not harms, "\n".join(harms)
 
 
 @pytest.fixture(autouse=True, scope="module")

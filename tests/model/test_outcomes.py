@@ -1,10 +1,11 @@
-"""Law 14: a change of outcome is seen. Each cell of the table of outcomes is as recorded, and keeps the three rules.
+"""Law 14: a change of outcome is seen. Each cell of the table of outcomes is as recorded, and keeps the four rules.
 
 After an intended change, write the table anew as `support/outcomes/table.py` says, and review the changed cells.
 """
 
 from dataclasses import replace
 from itertools import product
+from pathlib import Path
 
 import pytest
 from support.command_run import Ran
@@ -14,13 +15,14 @@ from support.outcomes.exceptions import DECLARED, undeclared
 from support.outcomes.faults import FAULTS
 from support.outcomes.jobs import JOBS
 from support.outcomes.judge import CellJudge, Ending, Rule
+from support.outcomes.planted_bugs import CELL_BUGS
 from support.outcomes.shapes import SHAPES, site_of
 from support.outcomes.table import record_of, recorded
 from support.year import faults as year_faults
 
+SOURCE = Path(__file__).parents[2] / "hsmctl"
 CELLS = all_cells()
 SAMPLE = list(dict.fromkeys((*REPORTED_CELLS, *CELLS[::19])))
-"""The step shares no factor with the numbers of commands and moments, so the sample has them all."""
 YEAR_FAULTS = {
     "last_counted_copy": "last counted copy",
     "new_key_dies": "last copy dies",
@@ -66,17 +68,35 @@ def test_every_exception_is_needed(declared):
     assert any(map(declared.names, excused_cells))
 
 
-def test_every_fault_meets_every_command_at_every_moment():
-    assert {cell[:3] for cell in CELLS} == {*product(FAULTS, MOMENTS, JOBS)}
+def test_every_fault_meets_a_replacement_at_each_of_its_moments():
+    possible = {(name, moment) for name, fault in FAULTS.items() for moment in fault.moments}
+    assert {(cell.fault, cell.moment) for cell in CELLS if cell.command == "replace"} == possible
 
 
-def test_every_shape_meets_every_command():
-    assert {(cell.shape, cell.command) for cell in CELLS} == {*product(SHAPES, JOBS)}
+def test_every_fault_meets_every_command_unless_it_needs_an_order_or_hsms():
+    for fault, command in {*product(FAULTS, JOBS)} - {(cell.fault, cell.command) for cell in CELLS}:
+        lacks_order = FAULTS[fault].needs_order and not JOBS[command].orders
+        lacks_hsms = FAULTS[fault].needs_hsms and JOBS[command].begins_parked
+        assert lacks_order or lacks_hsms, f"{fault} never meets {command}"
 
 
-def test_every_shape_meets_every_fault_that_it_can_have():
-    possible = {(shape, fault) for shape, fault in product(SHAPES, FAULTS) if FAULTS[fault].fits(SHAPES[shape])}
-    assert {(cell.shape, cell.fault) for cell in CELLS} == possible
+def test_every_shape_meets_every_command_that_it_can_run():
+    possible = {(shape, command) for shape, command in product(SHAPES, JOBS) if JOBS[command].fits(SHAPES[shape])}
+    assert {(cell.shape, cell.command) for cell in CELLS} >= possible
+
+
+def test_the_sample_has_every_command_and_moment():
+    assert {cell.command for cell in SAMPLE} == {*JOBS}
+    assert {cell.moment for cell in SAMPLE} == {*MOMENTS}
+
+
+@pytest.mark.parametrize("name", CELL_BUGS)
+def test_each_bug_can_still_be_planted(name):
+    assert (SOURCE / CELL_BUGS[name].file).read_text().count(CELL_BUGS[name].right) == 1
+
+
+def test_the_sample_has_the_cell_of_each_bug():
+    assert {bug.cell for bug in CELL_BUGS.values()} <= {*SAMPLE}
 
 
 @pytest.mark.parametrize("name", [fault.__name__ for fault in year_faults.FAULTS])
@@ -101,27 +121,36 @@ def judge(site):
     return cell_judge
 
 
-@pytest.mark.parametrize("text", ["A key may be lost", "or --allow-last-copy REASON", "or delete the key store"])
+@pytest.mark.parametrize(
+    "text", ["A key may be lost", "it would destroy 1 key", "or --allow-last-copy REASON", "or delete the key store"]
+)
 def test_a_loss_in_a_whole_cluster_cries_wolf(judge, text):
-    judge.watch("status", lambda: replace(FAILS, out=text), is_change=False)
+    judge.watch("status", lambda: replace(FAILS, out=text))
     assert list(judge.broken) == [Rule.WOLF]
 
 
 def test_a_loss_beside_a_missing_key_does_not_cry_wolf(site, judge):
     site.cluster.lose("kek-1", [site.faulty])
-    judge.watch("status", lambda: replace(FAILS, out="A key may be lost"), is_change=False)
+    judge.watch("status", lambda: replace(FAILS, out="A key may be lost"))
     assert not judge.broken
+
+
+def test_a_harm_that_the_model_reports_breaks_a_rule(site, judge):
+    site.cloud.delete_hsm(site.cluster.cluster_id, site.faulty)
+    assert list(judge.broken) == [Rule.HARMS]
 
 
 @pytest.mark.parametrize(
     "harm",
     [
-        pytest.param(lambda site: setattr(site.host, "addresses", ("10.9.9.9",)), id="it cuts off a client"),
-        pytest.param(lambda site: site.cluster.lose("kek-1", site.cluster.hsms), id="it loses a key"),
+        pytest.param(lambda site: setattr(site.host, "addresses", ("10.9.9.9",)), id="a client is cut off"),
+        pytest.param(lambda site: site.host.faults.add("one route"), id="a client has one HSM"),
+        pytest.param(lambda site: site.cluster.lose("kek-1", site.cluster.hsms), id="a key is lost"),
     ],
 )
-def test_a_harmful_change_that_passes_reassures(site, judge, harm):
-    judge.watch("hsm remove", lambda: harm(site) or PASSES, is_change=True)
+def test_a_status_that_passes_beside_a_fault_is_not_green(site, judge, harm):
+    harm(site)
+    assert judge.ending_of(PASSES) is Ending.UNSEEN
     assert list(judge.broken) == [Rule.REASSURES]
 
 
@@ -143,6 +172,12 @@ def test_advice_that_hsmctl_refuses_itself_does_not_end(judge):
     judge.fault_lasts = True
     status = replace(FAILS, out="not the cluster's")
     assert judge.ending_of(status, refusals=["hsmctl: the cluster would span only 1 AZ"]) is Ending.STUCK
+
+
+@pytest.mark.parametrize(("fault_lasts", "ending"), [(True, Ending.CURE), (False, Ending.STUCK)])
+def test_a_refusal_that_names_the_fault_ends_only_while_that_lasts(judge, fault_lasts, ending):
+    judge.fault_lasts = fault_lasts
+    assert judge.ending_of(FAILS, refusals=["hsmctl: orders-host cannot be updated"]) is ending
 
 
 def test_an_hsm_too_many_does_not_end(judge):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 
 from support.host.memory_clients import MemoryCluster, MemoryConsole, MemorySession
+from support.model.harm import Client
 
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Denied, PinRefused, Unreachable
@@ -39,6 +40,13 @@ class ClientHosts:
         cluster = self._clusters[host]
         members = self.cloud.held[cluster.cluster_id].hsms
         return any(member.hsm_id in cluster.reached and member.address in self.addresses(host) for member in members)
+
+    def running_clients(self):
+        return {
+            host: Client(cluster.reached if self.connects(host) else (), cluster.reached)
+            for host, cluster in self._clusters.items()
+            if "host down" not in cluster.obstacles
+        }
 
     @contextmanager
     def open(self, host, cluster_id, config=""):

@@ -10,6 +10,7 @@ from random import Random
 
 from botocore.exceptions import ClientError
 from support.aws.memory_aws import CREATION_FAILED, FakePlane
+from support.model.harm import HarmWatch
 from support.model.timeline import DAY, MINUTE, Timeline, moment
 from support.model.true_cluster import TrueCluster
 from support.sample_cluster import REGION, ZONES, hsm, three_hsms
@@ -76,6 +77,7 @@ class Cloud(FakePlane):
         self.mishaps = Mishaps()
         self.obstacles = set()
         self.true = {}
+        self.harms = HarmWatch(self)
         self.open_operations = set()
         self.running_step = None
         """The operation and number of the step whose start was journaled last."""
@@ -83,6 +85,8 @@ class Cloud(FakePlane):
         """The step that asked for each accepted purchase."""
         self.before_deletion = None
         """Called with the cluster and the HSM whenever hsmctl asks for a deletion."""
+        self.after_creation = lambda hsm_id: None
+        """Called whenever an HSM that somebody has ordered has joined."""
         self.after_record = lambda kind, fields: None
         """Called whenever hsmctl has written a record to a journal."""
         self.backup_list = ()
@@ -172,11 +176,13 @@ class Cloud(FakePlane):
         return cluster
 
     def delete_hsm(self, cluster_id, hsm_id):
+        delete = self.harms.watched_deletion(cluster_id, hsm_id)
+
         def accept():
             self._check_accepts_changes(cluster_id, "DeleteHsm")
             if self.states(cluster_id).get(hsm_id) in (None, HsmState.DELETE_IN_PROGRESS):
                 raise CloudHsmRefusal("cloudhsm:DeleteHsm refused", f"no HSM {hsm_id}")
-            self.start_deletion(cluster_id, hsm_id)
+            delete()
 
         self.before_deletion(self.true[cluster_id], hsm_id)
         self._send(accept)
@@ -320,6 +326,7 @@ class Cloud(FakePlane):
             return
         self.set_state(cluster_id, new_hsm.hsm_id, HsmState.ACTIVE)
         self.true[cluster_id].join(new_hsm.hsm_id)
+        self.after_creation(new_hsm.hsm_id)
 
     def _list(self, cluster_id, new_hsm):
         cluster = self.held[cluster_id]

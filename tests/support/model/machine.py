@@ -22,6 +22,7 @@ from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.base.state_url import StateUrl
 from hsmctl.cluster.io.audit_log import AwsAuditLog
 from hsmctl.cluster.io.metrics import AwsMetrics
+from hsmctl.host.rules.skipped_hosts import HostDown
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.session.session_group import SessionGroup
 from hsmctl.token.io.pin_breaker import FileBreaker
@@ -41,14 +42,18 @@ class Machine(World):
         self.bucket = bucket if setting.shares_state else None
         self.consoles = ClientHosts(cloud, clock, FileBreaker(folder, clock), reads_each_hsm=setting.reads_each_hsm)
         self._cloudwatch = CloudWatch(cloud, clock, is_late=setting.is_late)
+        self.clients.configure = cloud.harms.watched_configuration(self.clients.configure)
         self.context = self._context()
 
     def run(self, line, context=None):
+        words = shlex.split(line)
+        self.plane.harms.given_overrides = {word for word in words if word.startswith("--allow-")}
         try:
             with full_disk() if self.plane.mishaps.disk_full else nullcontext():
-                ran = hsmctl(self, *shlex.split(line), context=context or self.context, folder=self.folder)
+                ran = hsmctl(self, *words, context=context or self.context, folder=self.folder)
         except Killed:
             ran = Ran(KILLED, "", "")
+        self.plane.harms.given_overrides = set()
         assert ran.code != ExitCode.BUG, f"a command fails with a bug: {line}\n{ran.err}"
         assert "--help" not in ran.err, f"a command is not understood: {line}\n{ran.err}"
         return ran
@@ -73,7 +78,7 @@ class Machine(World):
         asyncio.run(check())
 
     def open_hsm_ids(self, host, cluster):
-        return frozenset(self.plane.true[cluster.cluster_id].reached)
+        return frozenset(() if host in self.clients.errors else self.plane.true[cluster.cluster_id].reached)
 
     def stand_in(self, connection):
         self._follow_cloud()
@@ -94,6 +99,8 @@ class Machine(World):
         }
 
     def _follow_obstacles(self):
+        stopped_hosts = [cluster.host for cluster in self.plane.true.values() if "host down" in cluster.obstacles]
+        self.clients.errors = {host: HostDown(f"cannot connect to {host}", "timed out") for host in stopped_hosts}
         self.estate.stores_error = None
         if "kms denied" in self.plane.obstacles:
             self.estate.stores_error = Denied("kms:DescribeCustomKeyStores", "not authorized")
@@ -131,6 +138,7 @@ class _WatchedJournal:
         if kind == "operation-started":
             self._cloud.open_operations.add(fields["operation"])
         self._journal.append(kind, fields)
+        self._cloud.harms.note_record(kind, fields)
         if kind in ("operation-finished", "operation-abandoned", "operation-refused"):
             self._cloud.open_operations.discard(fields["operation"])
         if kind == "step-started":

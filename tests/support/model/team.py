@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Callable
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -13,6 +14,7 @@ from support.aws.memory_secrets import MemorySecrets
 from support.host.memory_clients import ADMIN_PASSWORD, MemoryClients
 from support.initialization import certificates
 from support.model.client_hosts import ClientHosts
+from support.model.harm import Client
 from support.model.machine import Machine
 from support.model.timeline import MachineClock
 from support.model.true_cluster import UNLISTED_OWNER, USERS, TrueCluster
@@ -61,6 +63,8 @@ class TrueHost:
     `refused by TLS`, `no discovery`, and those in `_library_of`."""
     library_addresses: tuple[str, ...] | None = None
     """None if the library has those of cloudhsm-cli."""
+    is_blocked: Callable[[str], bool] = lambda hsm_id: False
+    """Whether a firewall that EC2 does not show keeps it from an HSM."""
 
     @property
     def ca(self):
@@ -71,7 +75,8 @@ class TrueHost:
         """The HSMs to which it gets a TCP connection."""
         if "no route" in self.faults:
             return []
-        return self.cluster.reached[: -1 if "one route" in self.faults else None]
+        routed_ids = self.cluster.reached[: -1 if "one route" in self.faults else None]
+        return [hsm_id for hsm_id in routed_ids if not self.is_blocked(hsm_id)]
 
 
 class Team:
@@ -89,6 +94,7 @@ class Team:
         self.secrets.secrets = {f"hsm/{user}": {"AWSCURRENT": ADMIN_PASSWORD} for user in ("admin", *USERS)}
         clusters = {FIRST_HOST: self.orders, SECOND_HOST: self.orders, self.billing.host: self.billing}
         self.hosts = {name: self.new_host(cluster) for name, cluster in clusters.items()}
+        self.cloud.harms.read_clients = self._running_clients
         self.ca_file = self.folder / "ca.pem"
         self.ca_file.write_text(_authority("customer").pem)
         signed = Certificates(cluster=_cluster_certificate())
@@ -110,15 +116,24 @@ class Team:
     def addresses(self, cluster, hsm_ids):
         return tuple(hsm.address for hsm in self.cloud.held[cluster.cluster_id].hsms if hsm.hsm_id in hsm_ids)
 
-    def reached_from(self, host):
-        """A client learns of all HSMs from the first that answers."""
-        cluster = host.cluster
-        knows_one = {*host.addresses} & {*self.addresses(cluster, cluster.reached)}
-        if not knows_one or host.faults & {"wrong CA", "refused by TLS"}:
+    def reached_from(self, host, addresses=None):
+        """A client learns of all HSMs from the first that it reaches. By default, the client is cloudhsm-cli."""
+        addresses = host.addresses if addresses is None else addresses
+        known_ids = [hsm_id for hsm_id in host.open_ids if {*self.addresses(host.cluster, [hsm_id])} & {*addresses}]
+        if not known_ids or host.faults & {"wrong CA", "refused by TLS"}:
             return []
-        if "no discovery" in host.faults:
-            return [hsm_id for hsm_id in host.open_ids if {*self.addresses(cluster, [hsm_id])} <= {*host.addresses}]
-        return host.open_ids
+        return known_ids if "no discovery" in host.faults else host.open_ids
+
+    def _running_clients(self):
+        return {
+            name: Client(
+                self.reached_from(host, host.library_addresses),
+                self.reached_from(host, self.addresses(host.cluster, host.cluster.hsms)),
+                need=1 if "no availability check" in host.faults else 2,
+            )
+            for name, host in self.hosts.items()
+            if "silent" not in host.faults
+        }
 
 
 class Member(Machine):
@@ -136,6 +151,7 @@ class Member(Machine):
             self.hosts = {LOCAL: team.new_host(team.orders), team.billing.host: team.hosts[team.billing.host]}
         self.consoles = _Consoles(self)
         self.clients = _Clients(self)
+        self.clients.configure = cloud.harms.watched_configuration(self.clients.configure)
         self.tokens.load = self._start_library
         self.prober = _Prober(self)
         self.aws.client = lambda *_: team.secrets
@@ -174,7 +190,10 @@ class Member(Machine):
         return super().hsmctl(context, **{"ask": lambda _: Secret(self.typed), **options})
 
     def open_hsm_ids(self, host, cluster):
-        return frozenset(self.hosts[host].open_ids)
+        try:
+            return frozenset(self.reach(host).open_ids)
+        except (HostDown, Denied):
+            return frozenset()
 
     def stand_in(self, connection):
         super().stand_in(connection)

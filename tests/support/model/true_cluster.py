@@ -144,6 +144,10 @@ class TrueCluster:
                 names.append(name)
         return names
 
+    def lost_with(self, hsm_id):
+        """The last copies that the HSM's deletion destroys. Those of the last HSM stay in its backup."""
+        return self.last_copies(hsm_id) if len(self.hsms) > 1 else []
+
     def join(self, hsm_id):
         """AWS restores a new HSM from the backup of a member that nobody can choose, or of the last one."""
         members = [hsm for hsm in self.hsms.values() if not hsm.is_dead] or list(self.hsms.values())

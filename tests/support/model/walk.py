@@ -17,6 +17,7 @@ from typing import NamedTuple
 import pytest
 from support.model import changes, events, looks
 from support.model.cloud import Cloud, Mishaps
+from support.model.harm import Harm
 from support.model.judge import Judge, arguably_lost, wrong_items
 from support.model.machine import KILLED, Machine
 from support.model.monitors import read_all_monitors, read_status
@@ -150,6 +151,7 @@ class Walk:
         for name, owners, minutes in zip(("desk", "runner"), setting.owners, setting.minutes_ahead, strict=True):
             clock = MachineClock(self.cloud.timeline, minutes * MINUTE)
             self.machines.append(Machine(folder / name, self.cloud, self.bucket, clock, owners, setting))
+        self.cloud.harms.read_clients = self.machines[0].consoles.running_clients
         self.judge = Judge(self.cloud, self.machines, situations)
         self.first_lines = {}
         """The command line that began each interrupted operation."""
@@ -294,6 +296,7 @@ def drawn_with_repairs(seed):
 def violation(setting, steps, situations=None, monitors_every=1):
     """The promise that a walk breaks; empty if it breaks none."""
     with walking(setting, situations) as walk:
+        walk.cloud.harms.exempt.add(Harm.LAST_COPY)  # the walk's judge knows which of them anything has shown
         try:
             for step in steps:
                 walk.take(step, all_monitors=step.details % monitors_every == 0)

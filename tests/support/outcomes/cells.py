@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import product
 from typing import NamedTuple
 
 from support.model.timeline import HOUR, MINUTE
-from support.outcomes.faults import CHECK, FAULTS, STATUS
+from support.outcomes.faults import CHECK, CURED, DURING, FAULTS, LATER, MOMENTS, PLANNED, STATUS
 from support.outcomes.following import Follower, overrides_in
 from support.outcomes.jobs import JOBS, PARK_LINE, STATUS_LINE, scheduled_check
 from support.outcomes.judge import CellJudge
 from support.outcomes.shapes import SHAPES, site_of
 
-DURING = "during"
-CURED = "cured"
-"""The cure came half an hour ago, and only another machine has checked since."""
-LATER = "later"
-"""A day after that, AWS has replaced an HSM."""
-MOMENTS = (DURING, CURED, LATER)
 SEPARATOR = " | "
 
 
@@ -37,20 +32,41 @@ REPORTED_CELLS = (
     Cell("no client certificate", DURING, "park", "1 HSM"),
     Cell("no client certificate", DURING, "replace", "key store"),
     Cell("one service error", DURING, "unpark", "1 HSM"),
+    Cell("new HSM is blocked", DURING, "replace", "2 AZs"),
+    Cell("second host lacks a route", DURING, "remove", "2 hosts"),
+    Cell("another HSM is mute", PLANNED, "park", "no login"),
+    Cell("last counted copy is replaced", DURING, STATUS, "2 AZs"),
+    Cell("none", DURING, "empty an AZ", "2 AZs"),
+    Cell("none", DURING, "park", "key store"),
+    Cell("dead HSM", CURED, "repair", "2 AZs"),
 )
-"""Those in which a fault of hsmctl has needed just that shape."""
+"""Those in which a fault of hsmctl has needed just that shape, and one of each refusal that no fault changes."""
 
 
 def all_cells():
-    """Every fault meets every command at every moment. The shapes that can have the fault take turns."""
+    """Every fault meets every command that it can affect, at each of their moments. The shapes take turns."""
     cells = []
     for fault_number, (name, fault) in enumerate(FAULTS.items()):
-        shapes = [shape.name for shape in SHAPES.values() if fault.fits(shape)]
-        for moment_number, moment in enumerate(MOMENTS):
-            for job_number, command in enumerate(JOBS):
-                turn = fault_number + 3 * moment_number + job_number
+        for (moment_number, moment), (job_number, command) in product(enumerate(MOMENTS), enumerate(JOBS)):
+            shapes = [shape.name for shape in SHAPES.values() if _can_meet(fault, moment, JOBS[command], shape)]
+            turn = fault_number + 3 * moment_number + job_number
+            if shapes:
                 cells.append(Cell(name, moment, command, shapes[turn % len(shapes)]))
     return [*cells, *(cell for cell in REPORTED_CELLS if cell not in cells)]
+
+
+def _can_meet(fault, moment, job, shape):
+    if moment not in fault.moments or moment not in job.moments or not fault.fits(shape) or not job.fits(shape):
+        return False
+    if fault.needs_order and not job.orders:
+        return False
+    if job.begins_parked and moment == DURING and fault.needs_hsms:
+        return False
+    return not _needs_missing_key(fault, moment, job) or (len(shape.zones) > 1 and shape.lists_all_keys)
+
+
+def _needs_missing_key(fault, moment, job):
+    return job.repairs and (moment == PLANNED or not fault.is_repairable)
 
 
 class Outcome(NamedTuple):
@@ -67,11 +83,14 @@ def play(cell):
         judge = CellJudge(site, fault, job)
         _reach_moment(site, fault, job, judge, cell.moment)
         faulty_count = _faulty_count(site, fault) if judge.fault_lasts else 0
+        faulty_count += _needs_missing_key(fault, cell.moment, job)
         earlier_count = site.bought_count
         follower = Follower(site, job, judge)
         ran = follower.run_job()
         first = _result(ran, site.bought_count - earlier_count)
         judge.fault_lasts &= not fault.is_passing
+        if job.begins_parked and cell.moment == DURING and site.cluster.hsms:
+            _look(site)  # no check has had a chance to see the fault
         if cell.command in (STATUS, CHECK):
             judge.judge_monitor(ran, fault.is_seen_by_status if cell.command == STATUS else fault.is_seen_by_check)
         last_status = follower.follow()
@@ -96,12 +115,15 @@ def _faulty_count(site, fault):
 
 def _reach_moment(site, fault, job, judge, moment):
     _look(site)
-    is_met_by_command = fault.is_passing and moment == DURING
-    cure = None if is_met_by_command else fault.begin(site)
+    if _needs_missing_key(fault, moment, job):
+        site.cluster.lose("kek-3", [site.faulty])
+        site.cluster.backed_up_hsm = site.cluster.hsms[site.other]
+    is_met_by_command = moment == DURING and (fault.is_passing or job.begins_parked)
+    cure = None if is_met_by_command or moment == PLANNED else fault.begin(site)
     judge.note_truth()
     site.wait(35 * MINUTE)
     _look(site)
-    if moment != DURING:
+    if moment in (CURED, LATER):
         cure()
         judge.note_truth()
         site.wait(30 * MINUTE)
@@ -110,11 +132,24 @@ def _reach_moment(site, fault, job, judge, moment):
         site.wait(25 * HOUR)
         _replace_last_hsm(site)
     if job.begins_parked:
-        site.run(f"{PARK_LINE} --allow-unequal night --confirm {site.cluster.cluster_id[-6:]}")
+        parking = site.run(f"{PARK_LINE} --allow-unequal night --confirm {site.cluster.cluster_id[-6:]}")
+        assert not site.cluster.hsms, f"the cell tests nothing, because the parking was refused:\n{parking.err}"
         site.wait(8 * HOUR)
     if is_met_by_command:
         fault.begin(site)
-    judge.fault_lasts = moment == DURING
+    if moment == PLANNED:
+        _begin_with_first_step(site, fault, judge)
+    judge.fault_lasts = moment in (DURING, PLANNED)
+
+
+def _begin_with_first_step(site, fault, judge):
+    def begin(kind, fields):
+        if kind == "step-started":
+            site.cloud.after_record = lambda *_: None
+            fault.begin(site)
+            judge.note_truth()
+
+    site.cloud.after_record = begin
 
 
 def _look(site):

@@ -32,6 +32,12 @@ DECLARED = (
     ),
     Declared(
         Rule.WOLF,
+        "last copy dies/(cured|later)/.*/(key store|no login)",
+        "--allow-last-copy",
+        "equal counts do not show that an unlisted key was copied: the others can have got another meanwhile",
+    ),
+    Declared(
+        Rule.WOLF,
         "one route/during/.*",
         "--allow-last-copy",
         "the host reaches other HSMs, and gets no TCP connection to this one. A plan cannot tell that from its death",
@@ -47,6 +53,24 @@ DECLARED = (
         "(missing key|last copy|new key on one HSM|differing key)/during/park/.*",
         "no printed step",
         "keys that differed when an override parked the cluster cannot be checked before it is back",
+    ),
+    Declared(
+        Rule.ENDS,
+        "last counted copy/after the plan/replace/key store",
+        "timed out",
+        "status first sends to AWS Support. The operation can be resumed once the counts are equal again",
+    ),
+    Declared(
+        Rule.ENDS,
+        "(no route/after the plan|new HSM lacks a key/during)/repair/.*",
+        "cannot list the keys|the new HSM lacks a key too",
+        "status names the second fault and its step first, and then the repair, which is refused while that lasts",
+    ),
+    Declared(
+        Rule.REASSURES,
+        "new HSM lacks a key/during/unpark/.*",
+        "status passes",
+        "a key that no HSM has after the night looks like one that its owner has deleted",
     ),
     Declared(
         Rule.REASSURES,

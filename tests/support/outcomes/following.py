@@ -20,7 +20,7 @@ _CONFIRMED = re.compile(f"{_CHANGE.pattern}|user (repair|unlock)")
 _IN_THE_MODEL = re.compile(
     f"{_CONFIRMED.pattern}|hsm wait|operation abandon|sync (check|hold|dismiss)|client (check|configure)|login reset"
 )
-_LEFT_TO_A_PERSON = re.compile(r"--allow-last-copy|--to N\b|\b(ID|FILE|NAME)\b")
+_LEFT_TO_A_PERSON = re.compile(r"--to N\b|\b(ID|FILE|NAME)\b")
 _OVERRIDE = re.compile(r"--allow-([a-z]+(?:-[a-z]+)*)")
 _ACCEPTED_OVERRIDES = ("unequal", "degraded")
 """These accept a doubt. The operator accepts no loss of a key, an AZ or a client."""
@@ -43,8 +43,8 @@ class Follower:
         self._job = job
         self._judge = judge
         self._job_line = job.line(site)
-        self._has_taken_other_way = False
-        """Whether the job's own hint has bought an HSM in its place."""
+        self._has_given_up = False
+        """Whether the job was abandoned, or its own hint has bought an HSM in its place."""
         self.last_check = ""
         """What the last sync check has printed, to which `status` may point for the cure."""
         self._results = defaultdict(list)
@@ -69,16 +69,18 @@ class Follower:
                 if line is None:
                     return status
             self.has_dismissed |= line.startswith("sync dismiss")
-            is_other_way = line.startswith("hsm add") and ran is self.last_try
+            is_other_way = line.startswith("hsm add") and ran is self.last_try and self._job.orders
             ran = self._run(line)
-            self._has_taken_other_way |= is_other_way and ran.code == 0
+            self._has_given_up |= ran.code == 0 and (is_other_way or line.startswith("operation abandon"))
+            if line.startswith("sync hold set"):  # the one success whose next step belongs to a cure
+                ran = self._run(f"sync check {self._site.cluster.cluster_id}")
         return self._run(STATUS_LINE)
 
     def _may_try_again(self):
         """Return whether the job is worth another try, now with the overrides that it has asked for."""
         if self._job.is_done(self._site) or self._site.cloud.open_operations or not self.last_try.code:
             return False
-        if self._has_taken_other_way:
+        if self._has_given_up:
             return False
         for override in overrides_in(self.last_try):
             if override in _ACCEPTED_OVERRIDES and override not in self._job_line:
@@ -98,6 +100,7 @@ class Follower:
         lines = [_OWN_OPTIONS.sub("", line).strip() for line in _STEP.findall(hint or _PASSED_OVER.sub("", ran.out))]
         lines = [re.sub(r" (REASON|TEXT)\b", " accepted", line) for line in lines]
         lines = [line for line in lines if _IN_THE_MODEL.match(line) and not _LEFT_TO_A_PERSON.search(line)]
+        lines = [line for line in lines if {*_OVERRIDE.findall(line)} <= {*_ACCEPTED_OVERRIDES}]
         if self._judge.fault_lasts or self._judge.lost_names:
             lines = [line for line in lines if not line.startswith("sync dismiss")]
         return sorted(lines, key=lambda line: line.startswith(("sync dismiss", "operation abandon")))
@@ -110,7 +113,7 @@ class Follower:
     def _run(self, line):
         site = self._site
         confirmed = f"{line} --confirm {site.cluster.cluster_id[-6:]}" if _CONFIRMED.match(line) else line
-        ran = self._judge.watch(line, partial(site.run, confirmed), is_change=bool(_CHANGE.match(line)))
+        ran = self._judge.watch(line, partial(site.run, confirmed))
         error = ran.err[ran.err.rfind("hsmctl: ") :].partition("\n")[0] if ran.code else ""
         self._last_errors[line] = error
         is_check = line.startswith(("sync check", "client", "hsm wait"))  # worth repeating with other HSMs

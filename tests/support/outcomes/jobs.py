@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from support.outcomes.faults import CHECK, STATUS
+from support.outcomes.faults import CHECK, CURED, DURING, LATER, MOMENTS, PLANNED, STATUS
 
 from hsmctl.aws.cluster import HsmState
 
@@ -24,7 +24,13 @@ class Job:
     is_done: Callable = lambda site: True
     asks_for: Callable = lambda site: 0
     """How many HSMs it is meant to buy."""
+    fits: Callable = lambda shape: True
+    moments: tuple[str, ...] = (DURING, CURED, LATER)
+    """Only a job that waits before a deletion meets a fault after its plan."""
+    orders: bool = False
+    repairs: bool = False
     has_spare: bool = False
+    empties_zone: bool = False
     parks: bool = False
     begins_parked: bool = False
 
@@ -42,6 +48,11 @@ def _is_target_gone(site):
     return site.faulty not in _present_ids(site)
 
 
+def _has_no_key_store(shape):
+    """A key store forbids parking, whatever else is wrong."""
+    return not shape.has_key_store
+
+
 def _small_cluster(site):
     return " --allow-outage small" if _size(site) == 1 else ""
 
@@ -55,6 +66,7 @@ JOBS = {
         lambda site: f"cluster scale orders --to {_size(site) + 1} --update-clients",
         is_done=lambda site: len(_present_ids(site)) > _size(site),
         asks_for=lambda site: 1,
+        orders=True,
     ),
     "shrink": Job(
         lambda site: f"cluster scale orders --to {_size(site)} --update-clients{_small_cluster(site)}",
@@ -62,13 +74,41 @@ JOBS = {
         has_spare=True,
     ),
     "remove": Job(_on_target("remove", _small_cluster), is_done=_is_target_gone, has_spare=True),
-    "replace": Job(_on_target("replace", _small_cluster), is_done=_is_target_gone, asks_for=lambda site: 1),
-    "repair": Job(_on_target("replace", lambda site: " --repair"), is_done=_is_target_gone),
-    "park": Job(lambda site: PARK_LINE, is_done=lambda site: not _present_ids(site), parks=True),
+    "empty an AZ": Job(
+        lambda site: f"hsm remove {site.other} --update-clients",
+        is_done=lambda site: site.other not in _present_ids(site),
+        asks_for=lambda site: 1,  # to keep the second AZ
+        fits=lambda shape: len({*shape.zones}) == 2,
+        moments=(DURING,),
+        has_spare=True,
+        empties_zone=True,
+    ),
+    "replace": Job(
+        _on_target("replace", _small_cluster),
+        is_done=_is_target_gone,
+        asks_for=lambda site: 1,
+        moments=MOMENTS,
+        orders=True,
+    ),
+    "repair": Job(
+        _on_target("replace", lambda site: " --repair"),
+        is_done=_is_target_gone,
+        moments=(DURING, PLANNED),
+        orders=True,
+        repairs=True,
+    ),
+    "park": Job(
+        lambda site: PARK_LINE,
+        is_done=lambda site: not _present_ids(site),
+        fits=_has_no_key_store,
+        parks=True,
+    ),
     "unpark": Job(
         lambda site: f"cluster scale orders --to {_size(site)}",
         is_done=lambda site: len(_present_ids(site)) >= _size(site),
         asks_for=_size,
+        fits=_has_no_key_store,
+        orders=True,
         parks=True,
         begins_parked=True,
     ),

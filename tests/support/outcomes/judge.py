@@ -1,4 +1,4 @@
-"""Judges the commands of one cell by the model's true state, with the three rules of the table of outcomes."""
+"""Judges the commands of one cell by the model's true state, with the four rules of the table of outcomes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from support.model.timeline import MINUTE
 
-_LOSS = re.compile(r"(may be lost|is lost|--allow-last-copy).{0,30}")
+_LOSS = re.compile(r"(may be lost|is lost|would destroy|--allow-last-copy).{0,30}")
 _KEY_STORE_LOSS = "delete the key store"
 _REFUSED_BY_AWS = re.compile(r"cloudhsm:CreateHsm|AWS refuses|HSM creation failed|not authorized")
 _SHOWN_WITHIN = 15 * MINUTE
@@ -18,10 +18,13 @@ class Rule(StrEnum):
     ENDS = "does not end"
     WOLF = "cries wolf"
     REASSURES = "reassures"
+    HARMS = "does harm"
 
 
 class Ending(StrEnum):
     GREEN = "green"
+    UNSEEN = "unseen"
+    """`status` passes, but the model's true state is not well."""
     CURE = "cure"
     """`status` names what only a person or AWS can cure."""
     SUPPORT = "Support"
@@ -38,7 +41,7 @@ class CellJudge:
         self._fault = fault
         self._job = job
         self._whole_since = None
-        self._lost_before = set()
+        site.cloud.harms.report = lambda harm, evidence: self.broken.setdefault(Rule.HARMS, f"{harm}: {evidence}")
 
     def note_truth(self):
         """Call this whenever the cluster may have changed."""
@@ -54,24 +57,17 @@ class CellJudge:
         hsms = list(cluster.hsms.values()) or list(cluster.former_hsms.values())[-1:]
         return {name for name in cluster.items if not any(name in hsm.shelf(name) for hsm in hsms)}
 
-    def watch(self, line, run, *, is_change):
+    def watch(self, line, run):
         """Return the result of `run`, which runs that line."""
         self.note_truth()
         site = self._site
         was_shown = self._whole_since is not None and site.cloud.timeline.now - self._whole_since >= _SHOWN_WITHIN
-        served_names = self._served_hosts()
-        lost_names = self.lost_names
         ran = run()
         self.note_truth()
         printed = ran.out + ran.err
         is_readable = "metrics denied" not in site.cloud.obstacles
         if was_shown and is_readable and self._whole_since is not None and (loss := self._loss_in(printed)):
             self.broken.setdefault(Rule.WOLF, f"{line}: {loss}")
-        if is_change and ran.code == 0:
-            if cut_off := served_names - self._served_hosts():
-                self.broken.setdefault(Rule.REASSURES, f"{line} cuts off {sorted(cut_off)}")
-            if self.lost_names - lost_names:
-                self.broken.setdefault(Rule.REASSURES, f"{line} loses {sorted(self.lost_names - lost_names)}")
         return ran
 
     def judge_monitor(self, ran, is_seen):
@@ -81,14 +77,18 @@ class CellJudge:
     def ending_of(self, status, last_check="", refusals=()):
         """Return how following has ended, if `status` has no step left that could help.
 
-        `refusals` are the errors of the changes that it still advises. Only AWS may refuse those.
+        `refusals` are the errors of the changes that it still advises. Only AWS may refuse those, unless the refusal
+        names the fault that a person must cure first.
         """
         if status.code == 0:
-            return Ending.GREEN
-        for refusal in refusals:
-            if not _REFUSED_BY_AWS.search(refusal):
+            return self._ending_without_alarm()
+        own_refusals = [refusal for refusal in refusals if not _REFUSED_BY_AWS.search(refusal)]
+        for refusal in own_refusals:
+            if not (self.fault_lasts and self._fault.obstacle and re.search(self._fault.obstacle, refusal)):
                 self.broken.setdefault(Rule.ENDS, f"the advised change ends with {refusal!r}")
                 return Ending.STUCK
+        if own_refusals:
+            return Ending.CURE
         printed = status.out + status.err + last_check
         if self.fault_lasts and self._fault.says and re.search(self._fault.says, printed):
             return Ending.CURE
@@ -103,8 +103,16 @@ class CellJudge:
         if bought_count > self._job.asks_for(self._site) + faulty_count:
             self.broken.setdefault(Rule.ENDS, f"{bought_count} HSMs were bought")
 
+    def _ending_without_alarm(self):
+        unserved_names = self._unserved_hosts()
+        if self._is_whole() and not unserved_names:
+            return Ending.GREEN
+        evidence = f"status passes beside {unserved_names or sorted(self.lost_names) or 'a faulty HSM'}"
+        self.broken.setdefault(Rule.REASSURES, evidence)
+        return Ending.UNSEEN
+
     def _loss_in(self, printed):
-        if _KEY_STORE_LOSS in printed and not self._job.parks:
+        if _KEY_STORE_LOSS in printed and not (self._job.parks or self._job.empties_zone):
             return _KEY_STORE_LOSS
         loss = _LOSS.search(printed)
         return loss and loss.group()
@@ -116,9 +124,8 @@ class CellJudge:
             return False
         return not any(map(cluster.differs, cluster.items))
 
-    def _served_hosts(self):
-        """The hosts that know the address of a working HSM. While the cluster is parked, all are expected to."""
-        site = self._site
-        addresses = {*site.team.addresses(site.cluster, site.cluster.reached)}
-        hosts = site.team.hosts.items()
-        return {name for name, host in hosts if not site.cluster.hsms or addresses.intersection(host.addresses)}
+    def _unserved_hosts(self):
+        """The running hosts whose applications lack HSMs that the cluster has."""
+        hsm_count = len(self._site.cluster.hsms)
+        clients = self._site.cloud.harms.read_clients()
+        return [name for name, client in clients.items() if len(client.hsm_ids) < min(client.need, hsm_count)]

@@ -27,6 +27,10 @@ class Shape:
     has_source: bool = False
     shares_state: bool = False
 
+    @property
+    def lists_all_keys(self):
+        return self.has_login and not self.has_key_store
+
 
 SHAPES = {
     shape.name: shape
@@ -35,6 +39,7 @@ SHAPES = {
         Shape("1 AZ", ZONES[:1] * 2),
         Shape("2 AZs", ZONES[:2]),
         Shape("3 AZs", ZONES, hosts=(FIRST_HOST, SECOND_HOST)),
+        Shape("2 hosts", ZONES[:2], hosts=(FIRST_HOST, SECOND_HOST)),
         Shape("key store", ZONES[:2], has_key_store=True),
         Shape("no login", ZONES, has_login=False),
         Shape("source", ZONES, has_source=True),
@@ -63,6 +68,9 @@ class Site:
         if shape.has_key_store:
             self.cluster.add_unlisted_owner(KMS_USER)
         self.faulty, *_ = self.cluster.hsms
+        self.other = list(self.cluster.hsms)[len(shape.zones) - 1]
+        """The HSM of the last AZ."""
+        self.other_address = self.described(self.other).address
         self.laptop = self._new_machine("laptop")
 
     def new_runner(self):
@@ -79,6 +87,9 @@ class Site:
     def bought_count(self):
         """How many HSMs have joined so far, apart from AWS's own. One that could not be created is not billed."""
         return len({*self.cluster.hsms, *self.cluster.former_hsms} - {*self.cloud.successors.values()})
+
+    def described(self, hsm_id):
+        return next(hsm for hsm in self.cloud.held[self.cluster.cluster_id].hsms if hsm.hsm_id == hsm_id)
 
     def wait(self, seconds):
         self.cloud.timeline.sleep(seconds)

@@ -10,7 +10,19 @@ from support.outcomes.cells import SEPARATOR, Cell, all_cells, play
 from support.outcomes.exceptions import undeclared
 
 TABLE = Path(__file__).parents[2] / "data" / "outcomes.txt"
-_HEADING = "# fault | moment | command | shape | result, with the overrides asked for | after following | judgement"
+_LEGEND = """\
+# fault | moment | command | shape | result | after following the printed steps | judgement
+#
+# moment     during: the fault lasts. after the plan: it begins with the job's first step.
+#            cured: half an hour ago, and only another machine has checked since.
+#            later: a day after that, and AWS has replaced an HSM.
+# command    a repair beside a fault of something else is of an HSM that lacks a key.
+# result     the first exit code, the overrides (--allow-...) that it asks for, and the HSMs that it has bought.
+# after      green: status passes, and the model's true state is well. unseen: status passes, but the state is not.
+#            cure: status names what only a person or AWS can cure. Support: it sends to AWS Support.
+#            stuck: none of these. dismissed: a problem was dismissed. key lost: no HSM has some key or user.
+#            not done: the job is still refused, and asks for these overrides. bought: all HSMs of the cell.
+# judgement  right, or the rule that is broken: WRONG, or declared in tests/support/outcomes/exceptions.py."""
 
 
 def record_of(cell, outcome):
@@ -22,7 +34,7 @@ def record_of(cell, outcome):
 
 @cache
 def recorded():
-    _, *lines = TABLE.read_text().splitlines()
+    lines = [line for line in TABLE.read_text().splitlines() if not line.startswith("#")]
     rows = (line.split(SEPARATOR, len(Cell._fields)) for line in lines)
     return {Cell(*names): record for *names, record in rows}
 
@@ -33,4 +45,4 @@ def _line(cell):
 
 if __name__ == "__main__":
     with Pool() as pool:
-        TABLE.write_text("\n".join((_HEADING, *pool.map(_line, all_cells(), chunksize=9), "")))
+        TABLE.write_text("\n".join((_LEGEND, *pool.map(_line, all_cells(), chunksize=9), "")))

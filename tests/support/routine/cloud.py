@@ -13,6 +13,7 @@ from support.changes.ordinary_world import ClusterOfToken
 from support.host.memory_clients import MemoryConsole, Stored
 from support.initialization import certificates
 from support.model.cloud import Cloud
+from support.model.harm import Client
 from support.model.timeline import HOUR, LONG_AGO, MINUTE, Timeline, moment
 from support.model.true_cluster import TrueHsm
 from support.status.timeline_world import event
@@ -37,6 +38,9 @@ class Members:
     @property
     def users(self) -> dict[str, Stored]:
         return next(iter(self.contents.users.values()), self._last_users)
+
+    def lost_with(self, hsm_id: str) -> list[str]:
+        return []  # all HSMs hold the same keys
 
     def join(self, hsm_id: str) -> None:
         self.contents.users[hsm_id] = dict(self.users)
@@ -170,6 +174,20 @@ class ConfiguredHosts:
 
     def names(self) -> tuple[str, ...]:
         return self._world.clients.names()
+
+    def running_clients(self) -> dict[str, Client]:
+        """A host belongs to the cluster of its addresses. If none is valid, it could use any HSM."""
+        hosts = self._world.clients
+        clusters = self._world.plane.held.values()
+        all_ids = {hsm.hsm_id for cluster in clusters for hsm in cluster.active_hsms}
+        clients = {}
+        for host in hosts.hosts.keys() - hosts.errors.keys():
+            own = [
+                cluster for cluster in clusters if any(hsm.address in hosts.hosts[host] for hsm in cluster.active_hsms)
+            ]
+            hsm_ids = {hsm.hsm_id for cluster in own for hsm in cluster.active_hsms}
+            clients[host] = Client(hsm_ids, hsm_ids or all_ids, need=2 if hosts.check else 1)
+        return clients
 
     @contextmanager
     def open(self, host: str, cluster_id: str, config: str = ""):

@@ -21,6 +21,7 @@ from support.command_run import Ran, hsmctl
 from support.initialization import certificates
 from support.kms.kms_world import KmsWorld
 from support.model.cloudwatch import CloudWatch
+from support.model.harm import HarmWatch
 from support.model.timeline import MachineClock
 from support.routine.cloud import ConfiguredHosts, RoutineCloud
 from support.state.team_world import MemoryBucket
@@ -73,6 +74,8 @@ class RoutineWorld(KmsWorld):
         self.clock.sleep = self._sleep
         self.clients.now = self.clock.now
         self.clients.ca = _authority().pem
+        self.clients.configure = self.plane.harms.watched_configuration(self.clients.configure)
+        self.plane.harms.read_clients = ConfiguredHosts(self, self.contents, gate=None).running_clients
         self.bucket = MemoryBucket(self.clock)
         self.meanwhile: Callable[[], object] | None = None
         """Called after each step and each wait of a job. It may run commands."""
@@ -106,7 +109,7 @@ class RoutineWorld(KmsWorld):
         del connection.history, connection.initializations, connection.holds
         connection.bucket = self.bucket if connection.context.state else None
         connection.consoles = ConfiguredHosts(self, self.contents, login_gate(connection, connection.breaker))
-        connection.journal = _PausingJournal(connection.state.journal, self._end_step)
+        connection.journal = _PausingJournal(connection.state.journal, self.plane.harms, self._end_step)
         cloudwatch = CloudWatch(self.plane, self.clock, is_late=True)
         connection.outside |= {AwsMetrics: cloudwatch, AwsAuditLog: cloudwatch}
 
@@ -145,12 +148,14 @@ class RoutineWorld(KmsWorld):
 
 
 class _PausingJournal:
-    def __init__(self, journal, pause: Callable[[], None]) -> None:
+    def __init__(self, journal, harms: HarmWatch, pause: Callable[[], None]) -> None:
         self._journal = journal
+        self._harms = harms
         self._pause = pause
 
     def append(self, kind, fields):
         self._journal.append(kind, fields)
+        self._harms.note_record(kind, fields)
         if kind == "step-done":
             self._pause()
 

@@ -14,6 +14,7 @@ from heapq import heappop, heappush
 from itertools import count
 from random import Random
 
+from support.model.harm import Harm
 from support.model.team import Member, working_team
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.year.conditions import conditions_of
@@ -49,6 +50,7 @@ class Year:
         for cluster in self._sizes:
             self.judge.conditions += conditions_of(self, cluster)
         self.cloud.before_deletion = self.judge.judge_deletion
+        self.cloud.harms.exempt.add(Harm.LAST_COPY)  # the year's judge counts them, and knows the declared ones
         team.orders.keep_busy(12)
 
     @property
