@@ -60,6 +60,7 @@ _FILLER = re.compile(
     r"a|an|the|i|we|my|our|it|is|are|was|has|have|got|do|does|did|can|how|what|why|where|to|of|in|on|for|from|by|and"
     r"|not|no|doesn't|isn't|just|someone|somebody|that|this|but|with|been|were|us|me|at|or|please"
 )
+_REGION_NAME = re.compile(r"\b[a-z]{2}(?:-[a-z]+)+-\d\b")
 _ENDING = r"(?:ions?|ing|i?e[sd]|ures?|als?|[esy])"
 _ABBREVIATION = 2
 """A word of up to this length has no ending but its plural."""
@@ -184,7 +185,8 @@ def _rank(section: _ManualSection, word_scores: Sequence[float]) -> float:
 
 
 def _meaningful_words(typed: Sequence[str]) -> list[str]:
-    words = (word.strip("?!.,:;\"'") for word in " ".join(typed).lower().split())
+    question = _REGION_NAME.sub("region", " ".join(typed).lower())
+    words = (word.strip("?!.,:;\"'") for word in question.split())
     return [word for word in words if word and not _FILLER.fullmatch(word)]
 
 

@@ -30,10 +30,10 @@ from hsmctl.host.rules.error_explanation import Explanation, explain
 
 SCHEMAS = MANUAL.parent / "schemas"
 CHAPTERS = {
-    "Get started": ("connect", "installation", "lab", "first-cluster", "acceptance", "ui"),
+    "Get started": ("installation", "lab", "ui", "connect", "first-cluster", "changes"),
     "Daily work": ("clusters", "sync", "net", "keys", "key-tasks", "troubleshooting", "incidents"),
     "Monitors and alerts": ("monitoring", "prometheus", "runbook"),
-    "Administration": ("changes", "hsm-deletion", "client-hosts", "users", "recovery"),
+    "Administration": ("hsm-deletion", "client-hosts", "users", "recovery", "acceptance"),
     "Security": ("permissions", "passwords", "hardening", "posture", "security"),
     "Larger setups": ("several-clusters", "team", "terraform"),
     "Applications": ("integrations", "kms"),
