@@ -111,7 +111,7 @@ async def test_a_large_terminal_shows_where_the_key_is_on_32_hsms(tmp_path):
     async with staged(world.hsmctl(world.context, folder=tmp_path), (200, 55), every=NEVER) as stage:
         await stage.press("c", "s")
         await stage.sees_line("AZ 1a", "AZ 1b", "AZ 1c", "kek")
-        await stage.sees(*(f"✓ {name}" for name in IDS[:31]), "7  Check the cluster")
+        await stage.sees(*(f"✓ {name}" for name in IDS[:31]), f"Replace {IDS[31]}")
         assert stage.line(f"× {IDS[31]}").partition(IDS[31])[2].split()[:3] == ["0", "4", "(no)"]
         await stage.press("z", "z")
         await stage.until(lambda: len(stage.line("Per HSM").strip()) == 200, "the enlarged pane")

@@ -248,7 +248,7 @@ def _conclusion_clue(location: KeyLocation, evidence: ClusterEvidence) -> Clue:
     elif not evidence.sees_every_key:
         why = "Keys of other crypto users were not listed and can change the counts."
     elif location.hsms:
-        why = "Check again in 15 minutes to confirm it."
+        why = "The key counts do not prove it yet."
     else:
         why = "The key counts and logs match more than one HSM."
     title = "The affected HSM is unknown"
