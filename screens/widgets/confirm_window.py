@@ -589,7 +589,6 @@ class ConfirmWindow(Window[Plan | None]):
         else:
             self._show_message(Mark.ATTENTION, "There is no command to copy")
 
-    @on(Button.Pressed, "#waive")
     async def begin_waiving(self) -> None:
         """Turn a refusal into the plan, with every failed check and the fields for their reasons."""
         if self._is_refused and self._can_apply and not self._busy:
@@ -695,7 +694,7 @@ class ConfirmWindow(Window[Plan | None]):
         else:
             await self.action_apply()
 
-    @on(Button.Pressed, "#apply")
+    @on(Button.Pressed, "#apply, #waive")
     async def action_apply(self) -> None:
         """Apply the plan, go to what is missing, or say that it cannot be applied.
 

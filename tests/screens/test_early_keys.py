@@ -19,6 +19,7 @@ from hsmctl.base.secret import Prompt, PromptKind, Secret
 from hsmctl.screens.views.key import screen as key_screen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.password_window import PasswordWindow
+from hsmctl.screens.widgets.theme import COVER
 from hsmctl.screens.widgets.window import busy_workers
 
 pytestmark = pytest.mark.extended
@@ -56,7 +57,8 @@ def type_ahead(stage, *keys, at=None):
 
 async def come_to_rest(stage):
     def is_resting():
-        return not (busy_workers(stage.app) or stage.app.key_queue.has_keys)
+        awaits_window = stage.app.screen.has_class(COVER)  # the cover comes before its worker
+        return not (busy_workers(stage.app) or stage.app.key_queue.has_keys or awaits_window)
 
     await stage.pilot.pause()
     while not is_resting():

@@ -8,7 +8,7 @@ from support.screens.stage import opened
 from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, three_hsms
 from textual.widgets import Input
 
-from hsmctl.base.command import Command
+from hsmctl.base.command import Command, join_text
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Effect, Plan, Precondition, Step
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -19,6 +19,8 @@ from hsmctl.screens.widgets.confirm_window import ConfirmWindow, PlanActions
 from hsmctl.screens.widgets.plan_text import effect_lines
 from hsmctl.screens.widgets.refusal import Refusal
 from hsmctl.screens.widgets.tab_order import is_details
+from hsmctl.screens.widgets.window import TOO_EARLY
+from hsmctl.sync.rules.removing.last_copy import RemovalRisks, _ways_to_list
 
 pytestmark = pytest.mark.extended
 
@@ -139,3 +141,18 @@ def test_the_time_of_a_plan_in_the_lab_is_named_as_that_of_aws(in_lab):
     plan = replace(plan_with(), steps=(replace(DELETE, usual=timedelta(minutes=5)),) * 2)
     shown = "".join(text for line in effect_lines(plan, 80, in_lab=in_lab) for text, _ in line)
     assert ("on AWS, less in the lab" in shown) is in_lab
+
+
+@pytest.mark.parametrize("keys", [("enter",), ("down", "enter")])
+async def test_keys_that_were_typed_ahead_do_not_begin_a_waiver(keys):
+    async with opened() as stage:
+        stage.app.key_queue.reaction_seconds = 60.0
+        await open_window(stage, SIZE)
+        await stage.pilot.press(*keys)
+        await stage.sees(TOO_EARLY)
+        assert not stage.app.screen.query(Input)
+
+
+def test_a_window_says_how_to_be_asked_for_a_password_again():
+    fix = join_text(", or ", _ways_to_list(RemovalRisks(asks_for_passwords=True)))
+    assert PlanWording().check(replace(LOSS, fix=fix)).fix == "close this, begin again and type the passwords"

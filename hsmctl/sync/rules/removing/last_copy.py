@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from urllib.parse import quote
 
-from hsmctl.base.command import SAME_CLUSTER, Command, join_text, waive
+from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, join_text, waive
 from hsmctl.base.evidence import Grade
 from hsmctl.base.text_format import and_more, list_names, pluralize, printable
 from hsmctl.change.rules.inputs import Inputs
@@ -189,7 +189,9 @@ def support_advice(cluster_id: str) -> str:
 
 def _ways_to_list(risks: RemovalRisks) -> Iterator[str]:
     if risks.asks_for_passwords:
-        yield "type the passwords at a terminal"
+        yield OptionAdvice(
+            "type the passwords at a terminal", in_window="close this, begin again and type the passwords"
+        )
     if risks.password_command:
         yield "let hsmctl list those keys: " + risks.password_command
 
