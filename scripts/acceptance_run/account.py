@@ -142,6 +142,10 @@ class Account:
         self.region = str(session.region_name)
         self._clients = clients
 
+    @property
+    def outage_fix(self) -> str:
+        return f"next: restore the connection, or renew the credentials of the profile {self.profile}"
+
     def call(self, operation: str, service: str = "cloudhsmv2", **request: object) -> Row:
         """Send a request that may be repeated."""
         answer: Row = self._with_valid_credentials(lambda: getattr(self._clients[service], operation)(**request))

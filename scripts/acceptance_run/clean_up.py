@@ -79,6 +79,8 @@ class CleanUp:
                 remaining = [(name, request) for name, request in deletions() if name not in self._denied_ids]
             except AWS_ERRORS as error:
                 self._say_once(str(error))
+                if is_outage(error):
+                    self._say_once(f"{self._account.outage_fix}; the clean-up keeps trying")
                 if is_denial(error):
                     return
                 continue

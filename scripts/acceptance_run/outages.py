@@ -51,8 +51,7 @@ class Outages:
             self._account.sign_in()
             self._watch.look()
         except AWS_ERRORS as error:
-            fix = f"restore the connection, or renew the credentials of the profile {self._account.profile}"
-            return f"  Waiting for AWS, until the run is {MOST_HOURS} hours old: {error}\n  next: {fix}"
+            return f"  Waiting for AWS, until the run is {MOST_HOURS} hours old: {error}\n  {self._account.outage_fix}"
         return ""
 
     def _host_problem(self) -> str:

@@ -256,6 +256,12 @@ def test_the_clean_up_waits_70_minutes_at_most_and_logs_its_result(trial, time):
     assert "HSMs may be left" in trial.log_file.read_text()
 
 
+def test_the_clean_up_says_once_what_it_waits_for(trial):
+    trial.account.down_until = 24 * HOUR
+    CleanUp(trial).run()
+    assert trial.log_file.read_text().count("renew the credentials of the profile lent") == 1
+
+
 ASKING = """
 import os, sys
 from acceptance_run import terminal
