@@ -4,6 +4,7 @@ import copy
 import json
 import os
 import pty
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -260,6 +261,23 @@ def test_the_clean_up_says_once_what_it_waits_for(trial):
     trial.account.down_until = 24 * HOUR
     CleanUp(trial).run()
     assert trial.log_file.read_text().count("renew the credentials of the profile lent") == 1
+
+
+SIGNALLED = """
+import signal, sys
+from acceptance_run import terminal
+number = int(sys.argv[1])
+signal.signal(number, signal.SIG_IGN)
+terminal.stop_at_signals()
+signal.raise_signal(number)
+"""
+
+
+@pytest.mark.parametrize(("number", "stops"), [(signal.SIGINT, True), (signal.SIGHUP, False)])
+def test_of_the_signals_that_the_caller_ignores_only_a_lost_terminal_stops_nothing(number, stops):
+    command = [sys.executable, "-c", SIGNALLED, str(int(number))]
+    ended = subprocess.run(command, cwd=Path(steps.__file__).parents[1], capture_output=True, text=True, check=False)
+    assert ("KeyboardInterrupt" in ended.stderr) == stops
 
 
 ASKING = """
