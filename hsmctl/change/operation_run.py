@@ -287,7 +287,7 @@ class OperationRun:
         if check.unknown:
             incomplete = {planned.key or planned.what for planned in self.operation.plan.checks if planned.unknown}
             if (check.key or check.what) not in incomplete:
-                _logger.warning("could not check again that %s: %s", check.what, check.why)
+                _logger.warning("could not check again that %s: %s", check.what, check.why, extra={"is_note": True})
 
     def _close_if_over(self, error: HsmctlError, record: StepRecord) -> None:
         """Close an operation that failed for good or before it changed anything, because there is nothing to resume.

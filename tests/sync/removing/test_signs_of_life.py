@@ -339,7 +339,7 @@ def test_a_removal_warns_if_no_sign_of_life_can_be_read_after_the_plan(obstacles
 
         scene.cloud.after_record = obstruct
         ran = scene.run(f"hsm remove {scene.faulty} {UNEQUAL} {CONFIRM}")
-        assert ("could not check again that 2 ACTIVE HSMs will remain" in ran.err) == warns
+        assert ("note: could not check again that 2 ACTIVE HSMs will remain" in ran.err) == warns
 
 
 def test_a_key_must_be_on_more_hsms_than_may_be_dead():
