@@ -142,7 +142,9 @@ class Hsms(Service):
         if has_keys(cluster):
             key_counts = self.use(SafetyChecks).last_counts(cluster)
         shrinks = any(wanted.get(zone, 0) < count for zone, count in hsm_counts(cluster).items())
-        change = scale_change(cluster, wanted, key_counts, self.lifeless_ids(cluster, shrinks=shrinks))
+        has_choice = any(0 < wanted.get(zone, 0) < count for zone, count in hsm_counts(cluster).items())
+        missed = self.use(HsmZones).missed_hsms(cluster) if has_choice else {}
+        change = scale_change(cluster, wanted, key_counts, self.lifeless_ids(cluster, shrinks=shrinks), missed)
         total = sum(wanted.values())
         size = FinalSize(total=total, allow_degraded=waivers.get(SafetyCheck.HEALTHY))
         removed_ids = {hsm.hsm_id for hsm in change.remove}

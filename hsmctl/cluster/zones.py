@@ -10,11 +10,12 @@ So `check_first_failure` keeps it, and the old address, until a later command or
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from http import HTTPStatus
+from typing import TYPE_CHECKING
 
-from hsmctl.aws.cluster import Cluster, ClusterState, HsmState
+from hsmctl.aws.cluster import Cluster, ClusterState, Hsm, HsmState
 from hsmctl.aws.errors import http_status, is_refused_as_sent, is_service_error
 from hsmctl.base.command import Command, OptionValue
 from hsmctl.base.errors import HsmctlError
@@ -28,6 +29,9 @@ from hsmctl.cluster.rules.safety_checks import existing_hsms
 from hsmctl.cluster.rules.scale import ZoneChoice, emptiest_zones
 from hsmctl.cluster.rules.zone_doubts import ZoneDoubts, zone_doubts
 from hsmctl.connection import Service
+
+if TYPE_CHECKING:
+    from hsmctl.net.rules.last_path import ClientPath
 
 _LISTED_ZONES = "zones with CloudHSM"
 
@@ -70,19 +74,29 @@ class HsmZones(Service):
 
     def choice_to_shrink(self, cluster: Cluster) -> ZoneChoice:
         """Like `choice`, but a zone also counts as blocked for a host that connects only to the HSMs of others."""
+        choice = self.choice(cluster)
+        blocked = Counter(choice.blocked)
+        for path, open_hsms in self._connected_hsms(cluster):
+            blocked.update({*cluster.active_zones} - {hsm.zone for hsm in open_hsms} - path.blocked_zones.keys())
+        return replace(choice, blocked=blocked)
+
+    def missed_hsms(self, cluster: Cluster) -> Mapping[str, int]:
+        """Count for each HSM the hosts that connect only to others."""
+        views = self._connected_hsms(cluster)
+        return Counter(hsm.hsm_id for _, open_hsms in views for hsm in cluster.active_hsms if hsm not in open_hsms)
+
+    def _connected_hsms(self, cluster: Cluster) -> Iterator[tuple[ClientPath, list[Hsm]]]:
+        """Yield each client whose host connects to an HSM, with all to which it does."""
         from hsmctl.net.client_connections import ClientConnections  # slow to import
         from hsmctl.net.client_paths import ClientPathReader
 
-        choice = self.choice(cluster)
         paths = self.use(ClientPathReader).paths_to_all_zones(cluster)
         hosts = [path.client for path in paths if path.client in self.connection.clients.names()]
         connections = self.use(ClientConnections).paths(replace(cluster, hsms=cluster.active_hsms), hosts)
-        blocked = Counter(choice.blocked)
         for path in paths:
             open_ids = {hsm_id for hsm_id, way in connections.get(path.client, {}).items() if way.is_open}
-            if open_zones := {hsm.zone for hsm in cluster.active_hsms if hsm.hsm_id in open_ids}:
-                blocked.update({*cluster.active_zones} - open_zones - path.blocked_zones.keys())
-        return replace(choice, blocked=blocked)
+            if open_ids:
+                yield path, [hsm for hsm in cluster.active_hsms if hsm.hsm_id in open_ids]
 
     def check_first_failure(self, error: HsmctlError, before: Cluster, creation: HsmCreation) -> None:
         """Advise another try if AWS has failed in a zone that has an HSM, or had one before parking.

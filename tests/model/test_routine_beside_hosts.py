@@ -102,3 +102,13 @@ def test_twenty_nights_of_parking_keep_the_addresses(neighbor):
             change("cluster scale orders --to 3")
             team.cloud.timeline.sleep(11 * HOUR)
         assert team.addresses(team.orders, team.orders.hsms) == addresses
+
+
+@pytest.mark.parametrize("size", ["--to 3", "--per-az 1"])
+def test_a_cluster_shrinks_back_to_the_hsms_that_a_firewall_admits(size):
+    with team_beside(lambda *_: None) as (team, change):
+        admitted_ids = {*team.orders.hsms}
+        team.hosts[SECOND_HOST].is_blocked = lambda hsm_id: hsm_id not in admitted_ids
+        change("cluster scale orders --per-az 2 --update-clients")
+        change(f"cluster scale orders {size} --update-clients")
+        assert {*team.orders.hsms} == admitted_ids

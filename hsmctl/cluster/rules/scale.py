@@ -133,6 +133,7 @@ def scale_change(
     wanted: Mapping[str, int],
     keys: Mapping[str, float] | None = None,
     unhealthy: Collection[str] = (),
+    missed: Mapping[str, int] | None = None,
 ) -> ScaleChange:
     """Choose the HSMs to add and remove to reach the `wanted` counts by zone.
 
@@ -141,8 +142,10 @@ def scale_change(
     Args:
         keys: The number of token keys of each HSM, by its id. A zone gives up its failed HSMs, and then those
             with the fewest keys.
+        missed: By HSM, the number of clients that do not reach it. Of otherwise equal HSMs, the highest goes.
     """
     key_counts = keys or {}
+    missing_clients = Counter(missed)
     working = staying_hsms(cluster, (), unhealthy)
 
     def rank(hsm: Hsm) -> tuple[bool, float]:
@@ -158,7 +161,8 @@ def scale_change(
     remove = [hsm for hsm in existing_hsms(cluster) if hsm.creation_failed]
     for zone in sorted(missing):
         surplus = max(0, -missing[zone])
-        remove += sorted(usable[zone], key=lambda hsm: (rank(hsm), hsm.hsm_id))[:surplus]
+        candidates = sorted(usable[zone], key=lambda hsm: (rank(hsm), -missing_clients[hsm.hsm_id], hsm.hsm_id))
+        remove += candidates[:surplus]
     # The working HSM with the most keys goes last: if none remains, the cluster is restored from that one's backup.
     return ScaleChange(add=add, remove=tuple(sorted(_alternate_zones(remove), key=rank)))
 
