@@ -528,15 +528,16 @@ class Hsms(Service):
         wanted = creation.wanted
         hsm_id = results.get(creation.name, "")
         missing_since = list[float]()
+        is_held = partial(self._is_held_for_keys, results["cluster_id"])
 
         def read_cluster() -> Cluster:
             cluster = self.account.cluster(results["cluster_id"])
             if len(existing_hsms(cluster, zone)) >= wanted:
-                check_created(cluster, _awaited_ids(cluster, zone, hsm_id))
+                check_created(cluster, _awaited_ids(cluster, zone, hsm_id), is_held)
                 missing_since.clear()
             else:
                 # While the new HSM is not listed yet, one that has failed is an earlier one.
-                check_created(cluster, {hsm_id})
+                check_created(cluster, {hsm_id}, is_held)
                 missing_since.append(self.clock.monotonic())
                 self._check_missing(cluster, hsm_id or f"an HSM in {zone}", missing_since[0])
             return cluster

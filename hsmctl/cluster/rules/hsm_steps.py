@@ -8,7 +8,7 @@ includes HSMs that are being created, but not those being deleted.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
@@ -335,21 +335,23 @@ def check_may_add(cluster: Cluster, zones: Sequence[str]) -> None:
         )
 
 
-def check_created(cluster: Cluster, awaited: Collection[str] = ()) -> None:
+def check_created(cluster: Cluster, awaited: Collection[str] = (), is_held: Callable[[], bool] = lambda: False) -> None:
     """Refuse to wait for an HSM that AWS could not create: one of the `awaited` new HSMs, or any if none is given.
 
     Raises:
-        OperationFailed: the creation failed; the error gives AWS's message and the command that removes the HSM.
+        OperationFailed: the creation failed; the error gives AWS's message and the command that removes the HSM. If a
+            hold would refuse that, it names the one that adds another.
     """
     for hsm in cluster.hsms:
         if _has_failed(hsm, awaited):
             other_zone = next((zone for zone in sorted(cluster.subnets) if zone != hsm.zone), hsm.zone)
             remove = Command("hsm remove", hsm.hsm_id, cluster=cluster.cluster_id)
-            raise OperationFailed(
-                f"{hsm.hsm_id} in {hsm.zone} is {hsm.state}",
-                hsm.message or "AWS gave no reason",
-                f"remove it before you try another AZ, such as {other_zone}: " + remove,
-            )
+            fix = f"remove it before you try another AZ, such as {other_zone}: " + remove
+            if is_held():
+                add = Command("hsm add", cluster=cluster.cluster_id, options={"--zone": other_zone})
+                fix = "the hold keeps it there, so add another HSM first: " + add
+            why = hsm.message or "AWS gave no reason"
+            raise OperationFailed(f"{hsm.hsm_id} in {hsm.zone} is {hsm.state}", why, fix)
 
 
 def _has_failed(hsm: Hsm, awaited: Collection[str]) -> bool:

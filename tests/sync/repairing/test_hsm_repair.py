@@ -9,6 +9,7 @@ from support.model.keyboard import Keyboard
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.model.true_cluster import CRYPTO_USER, USERS, KeyCopy
 from support.model.walk import Scene, Setting, walking
+from support.sample_cluster import ZONES
 
 from hsmctl.aws.cluster import HsmState
 from hsmctl.base.errors import ExitCode
@@ -1129,3 +1130,12 @@ def test_a_script_finds_every_action(incident):
     (finding,) = incident.run("sync check orders -o json").document["data"]["findings"]
     actions = {step["action"] for step in finding["next_steps"]}
     assert actions == {"hold", "wait", "evidence", "replace", "release", "check"}
+
+
+def test_a_repair_in_a_full_zone_names_a_step_that_its_hold_allows(incident):
+    incident.lose_key()
+    incident.cloud.full_zones.add(ZONES[0])
+    step = re.search(r"hint: .*hsmctl (.*)", incident.repair("--wait-for-copy 0s").err)[1]
+    assert incident.run(f"{step} --confirm 4d5e6f").code == ExitCode.OK
+    incident.sleep(20 * MINUTE)
+    incident.assert_repaired(incident.repair())
