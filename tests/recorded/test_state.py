@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -91,9 +92,11 @@ def test_the_known_certificates_are_read_whole(stored: Player) -> None:
         observation.details for observation in observations if observation.details.keys() == rewritten.keys()
     ]
     for name, details in as_stored.items():
+        later_members = ["is_self_signed", "has_key_usage", "key_identifier", "issuer_identifier"]
         if stored.folder.name not in [folder.name for folder in stored_since("0.9.0")]:
-            for certificate in rewritten[name]["certificates"]:
-                del certificate["has_key"]  # the one member that was added later
+            later_members.append("has_key")
+        for certificate, member in product(rewritten[name]["certificates"], later_members):
+            del certificate[member]
         assert rewritten[name] == details
 
 
