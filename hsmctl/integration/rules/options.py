@@ -110,7 +110,7 @@ def check_form(option: str, value: str) -> None:
     match = re.fullmatch(pattern, value)
     if not match or int(match.groupdict().get("port", 0)) > 65_535:
         raise UsageError(
-            f"{option} '{short_label(printable(value))}'", "this value cannot be used", f"give {description}"
+            f"{option} '{short_label(printable(value))}'", "this value cannot be used", "give " + description
         )
 
 

@@ -57,7 +57,7 @@ def _check_not_damaged(data: bytes, path: str, what: str, *, is_x509: bool) -> N
     """
     if b"-----BEGIN " in data and not data.lstrip().startswith((b"{", b"[")):
         pem_blocks(data, path)
-    if is_x509 and not file_parts(data):
+    if is_x509 and not (data and file_parts(data)):
         why = "the file is not PEM or complete DER" if data else "the file is empty"
         raise UsageError(f"cannot read the {what} {path}", why, "check that it is the right file, and copy it again")
 
