@@ -34,7 +34,7 @@ from hsmctl.sync.rules.advice.faulty_hsm import FaultyHsm
 from hsmctl.sync.rules.advice.situation import Situation
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceLevel
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport, judge
-from hsmctl.sync.rules.removing.decision import RemovalDecision
+from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalDecision
 from hsmctl.sync.rules.removing.last_copy import RemovalRisks
 from hsmctl.sync.rules.removing.listed_copies import (
     PAUSES,
@@ -146,6 +146,19 @@ class LastCopySearch:
     def faulty(self, hsm: Hsm, key_counts: Samples) -> FaultyHsm:
         """Return a leaving HSM with what was done about it."""
         return FaultyHsm(hsm, replace(self._situation, key_counts=key_counts))
+
+    def why_not_listed(self, hsm: LeavingHsm) -> str:
+        """Say that nobody has listed the keys beside a failed HSM that still answers; empty if that is not so.
+
+        Counts must do for a silent HSM. On this one a listing can still find a last copy behind equal counts.
+        """
+        situation = self._situation
+        if self._lists_keys or not (hsm.has_failed and self._report.evidence.reaches_all and situation.can_list_keys):
+            return ""
+        if situation.were_keys_checked(self.decision.staying_ids):
+            return ""
+        check = Command("sync check", cluster=self._cluster.cluster_id, options={"--via": "login"})
+        return f"{hsm.hsm_id} has failed but still answers, so its keys must be listed with " + check
 
     @property
     def skipped_owners(self) -> list[str]:

@@ -129,7 +129,9 @@ class RemovalCheck(Service):
         """Search a faulty HSM for last copies; the options are those of `LastCopySearch`."""
         search = self._search(cluster, (hsm.hsm_id,), gains_hsm=True, is_preview=is_preview, is_due=is_due)
         (leaving,) = search.decision.hsms
-        return RepairGuard(faulty=search.faulty(hsm, leaving.counts.keys), leaving=leaving, risks=search.risks())
+        risks = search.risks()
+        risks = replace(risks, failure=risks.failure or search.why_not_listed(leaving))
+        return RepairGuard(faulty=search.faulty(hsm, leaving.counts.keys), leaving=leaving, risks=risks)
 
     def failed_ids(self, cluster: Cluster, faulty: Hsm) -> frozenset[str]:
         """Return the HSMs with keys that are DEGRADED, unhealthy or mute; raise if that is unknown for `faulty`."""

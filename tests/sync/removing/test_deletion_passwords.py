@@ -4,7 +4,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from support.model.faulty_hsm import is_dead
+from support.model.faulty_hsm import is_dead, is_degraded
 from support.model.keyboard import Keyboard
 from support.model.last_copies import alone_has, lacks, playing, waits
 from support.model.timeline import HOUR, MINUTE
@@ -172,3 +172,32 @@ def test_a_resume_asks_again():
         assert resumed.code == ExitCode.OK, resumed.err
         assert sorted(keyboard.asked) == sorted(USERS)
         assert scene.faulty not in scene.cluster.hsms
+
+
+def confirmed_repair(scene, keyboard):
+    return keyboard.run(f"{scene.repair_line} --update-clients {CONFIRMED}")
+
+
+def test_equal_counts_do_not_clear_a_failed_hsm_whose_keys_can_still_be_listed():
+    with typing(lacks("kek-1"), alone_has("kek-2"), is_degraded, waits(HOUR)) as (scene, keyboard):
+        assert "so its keys must be listed" in confirmed_repair(scene, keyboard).err
+        assert keyboard.run("sync check orders --via login").code == ExitCode.NO
+        assert confirmed_repair(scene, keyboard).code != ExitCode.OK
+        assert scene.lost_items == []
+
+
+@pytest.mark.parametrize(("level", "is_deleted"), [("login", True), ("host", False)])
+def test_the_repair_of_a_failed_hsm_that_answers_goes_on_after_a_listing(level, is_deleted):
+    with typing(is_degraded, waits(HOUR)) as (scene, keyboard):
+        confirmed_repair(scene, keyboard)
+        keyboard.run(f"sync check orders --via {level}")
+        assert (confirmed_repair(scene, keyboard).code == ExitCode.OK) is is_deleted
+        assert len(scene.cloud.purchases) == 1
+
+
+@pytest.mark.parametrize(
+    ("fault", "settings"), [(is_dead, {}), (is_degraded, {"user": "", "password": None, "crypto_users": ()})]
+)
+def test_counts_clear_a_failed_hsm_whose_keys_nobody_can_list(fault, settings):
+    with typing(fault, waits(HOUR), **settings) as (scene, keyboard):
+        assert confirmed_repair(scene, keyboard).code == ExitCode.OK

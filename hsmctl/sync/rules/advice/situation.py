@@ -375,14 +375,17 @@ class Situation:
 
     def were_checked(self, hsms: Sequence[Hsm]) -> bool:
         """Return whether a recent sync check has covered all of these HSMs."""
-        return bool(self._checks_of(hsms))
+        return bool(self._checks_of({hsm.hsm_id for hsm in hsms}))
+
+    def were_keys_checked(self, hsm_ids: set[str]) -> bool:
+        """Return whether a recent sync check of all these HSMs has listed keys."""
+        return any(check.has_checked_keys for check in self._checks_of(hsm_ids))
 
     def in_sync_at(self, *hsm_ids: str) -> datetime:
         """Return when a check of the keys and users last passed with all these HSMs; NEVER if none is stored."""
         return last_in_sync(self.observations, hsm_ids)
 
-    def _checks_of(self, hsms: Sequence[Hsm]) -> list[Observation]:
-        hsm_ids = {hsm.hsm_id for hsm in hsms}
+    def _checks_of(self, hsm_ids: set[str]) -> list[Observation]:
         recent = filter(self._is_recent, self.observations)
         return [check for check in recent if check.verdict and hsm_ids <= {*check.scope.hsms}]
 
