@@ -201,3 +201,16 @@ def test_the_repair_of_a_failed_hsm_that_answers_goes_on_after_a_listing(level, 
 def test_counts_clear_a_failed_hsm_whose_keys_nobody_can_list(fault, settings):
     with typing(fault, waits(HOUR), **settings) as (scene, keyboard):
         assert confirmed_repair(scene, keyboard).code == ExitCode.OK
+
+
+def test_the_refusal_names_a_host_that_could_not_list_the_keys():
+    with typing(is_known_to_lack_a_key) as (scene, keyboard):
+        for hsm in scene.cluster.hsms.values():
+            hsm.is_cut_off = True
+        assert "cloudhsm-cli on orders-host: no answer" in confirmed_repair(scene, keyboard).err
+
+
+def test_the_refusal_names_a_password_that_was_refused():
+    with typing(is_known_to_lack_a_key) as (scene, keyboard):
+        keyboard.answers = {PAY: "mistyped password"}
+        assert "the cluster rejected the password" in confirmed_repair(scene, keyboard).err

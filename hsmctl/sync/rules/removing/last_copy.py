@@ -115,6 +115,8 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         why = "; ".join(sentences)
         if not any(copy.is_unlisted for copy in risks.copies):
             why = _append_unlisted_owners(why, risks)
+        elif risks.failure:  # it may be why the keys were not listed
+            why = join_text("; ", (why, risks.failure))
         fix = join_text("; or ", _ways_forward(cluster_id, risks))
         if surplus := max(copy.surplus for copy in risks.copies):
             problem = f"by CloudWatch's counts, the removal would destroy {pluralize(surplus, 'key')}"
