@@ -257,7 +257,7 @@ class StatusChecks(Service):
         CloudTrail, so it is not done in advance. Nor is reading the counts of a failed HSM.
         """
         facts = self._without_healed_surpluses(facts, deadline)
-        list_keys = listing_command(self.connection, facts.cluster.cluster_id, facts.situation.unlisted_owners)
+        list_keys = listing_command(self.connection, facts.cluster.cluster_id, facts.situation.listable_owners)
         refused_passwords = self._refused_passwords(facts, deadline)
         facts = replace(facts, other_passwords=self._other_passwords(facts))
         failed_counts = self.use(ReportedRisks).examine(facts.situation, value_or(facts.coverage, None), deadline)

@@ -76,6 +76,33 @@ def lacks_key_under_another_hold(scene):
     lacks_key(scene)
 
 
+def change_unlisted_owner(scene, **changes):
+    for hsm in scene.cluster.hsms.values():
+        hsm.users[UNLISTED_OWNER] = replace(hsm.users[UNLISTED_OWNER], **changes)
+
+
+def change_section(scene, **settings):
+    context = scene.machine.context
+    section = replace(context.cluster[scene.cluster.cluster_id], **settings)
+    scene.machine.context = replace(context, cluster=context.cluster | {scene.cluster.cluster_id: section})
+
+
+def lacks_key_of_owner_with_mfa(scene):
+    lacks_unlisted_key(scene)
+    change_unlisted_owner(scene, mfa=True)
+
+
+def lacks_key_beside_owner_with_mfa(scene):
+    lacks_key_beside_unlisted_owner(scene)
+    change_unlisted_owner(scene, mfa=True)
+
+
+def lacks_key_beside_retired_owner(scene):
+    lacks_key_beside_unlisted_owner(scene)
+    change_unlisted_owner(scene, failures=5)
+    change_section(scene, retired_users=(UNLISTED_OWNER,))
+
+
 def key_of(scene, owner):
     return next(label for label, key_owner in scene.cluster.owners.items() if key_owner == owner)
 
@@ -86,6 +113,9 @@ FAULTS = (
     lacks_unlisted_key,
     lacks_key_of_count_only_user,
     lacks_key_of_kms,
+    lacks_key_of_owner_with_mfa,
+    lacks_key_beside_owner_with_mfa,
+    lacks_key_beside_retired_owner,
     lacks_key_under_another_hold,
     is_dead,
     is_degraded,

@@ -88,6 +88,11 @@ class HsmUser:
         return self.role not in (Role.ADMIN, UNACTIVATED) and not self.role.startswith("internal")
 
     @property
+    def takes_password(self) -> bool:
+        """Whether a password is enough to log in as this user, or is meant to be: it has no MFA, and is not retired."""
+        return not self.mfa and not (self.is_retired and self.locked == "true")
+
+    @property
     def approves(self) -> bool:
         """Whether the user can approve: an admin whose registration is on every connected HSM."""
         return self.role == Role.ADMIN and self.quorum == ENABLED and self.coverage == FULL

@@ -570,7 +570,7 @@ class EvidenceChecks(Service):
             situation = replace(situation, section=own_section(self.context, cluster, self.account.describe_clusters))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
-        list_keys = listing_command(self.connection, cluster.cluster_id, situation.unlisted_owners)
+        list_keys = listing_command(self.connection, cluster.cluster_id, situation.listable_owners)
         return replace(situation, password_command=list_keys)
 
     def _add_host_report(

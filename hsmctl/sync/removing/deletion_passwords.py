@@ -61,7 +61,7 @@ class DeletionPasswords(Service):
 
     def _hold(self, cluster: Cluster, names: Sequence[str], users: Sequence[HsmUser], *, may_ask: bool) -> None:
         """Hold the passwords of these users, except those who cannot log in with a password that a person knows."""
-        excluded_names = {KMS_USER, *(user.name for user in users if user.mfa)}
+        excluded_names = {KMS_USER, *(user.name for user in users if not user.takes_password)}
         logins = self.connection.logins
         for name in names:
             if name not in excluded_names and (may_ask or logins.has_password(cluster.cluster_id, name)):

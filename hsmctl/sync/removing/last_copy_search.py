@@ -123,6 +123,7 @@ class LastCopySearch:
         owners_to_list = owners_worth_listing(self.decision.unshown, evidence, self._obstacle)
         if any(copy.is_unlisted for copy in copies):
             owners_to_list = self.decision.owners_unlisted_now or owners_to_list
+        owners_to_list = tuple(owner for owner in owners_to_list if owner not in evidence.barred_owners)
         owners = evidence.unlisted_owners
         rests_on_counts = self.decision.rests_on_counts
         if self._is_preview:
@@ -165,7 +166,7 @@ class LastCopySearch:
         """The crypto users who could have listed their keys, if the search had had their passwords."""
         evidence = self._report.evidence
         tried_users = {*evidence.as_users, *(unlisted.user for unlisted in evidence.unlisted if unlisted.has_failed)}
-        owners = (user.name for user in evidence.users or () if user.may_own_keys and not user.mfa)
+        owners = (user.name for user in evidence.users or () if user.may_own_keys and user.takes_password)
         return [owner for owner in owners if owner not in (KMS_USER, *tried_users)]
 
     def _backup_sentence(self) -> str:

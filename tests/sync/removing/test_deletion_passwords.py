@@ -214,3 +214,11 @@ def test_the_refusal_names_a_password_that_was_refused():
     with typing(is_known_to_lack_a_key) as (scene, keyboard):
         keyboard.answers = {PAY: "mistyped password"}
         assert "the cluster rejected the password" in confirmed_repair(scene, keyboard).err
+
+
+def test_the_refusal_advises_no_password_for_a_user_with_mfa():
+    with typing(is_known_to_lack_a_key) as (scene, keyboard):
+        change_user(scene, USERS[-1], mfa=True)
+        refused = confirmed_repair(scene, keyboard)
+        assert f"cannot list the keys of {USERS[-1]}" in refused.err
+        assert "config set" not in refused.err

@@ -382,9 +382,8 @@ class _MissingKeyAdvice:
         if situation.lists_all_but_kms and situation.reading_failure:
             return self._locating_steps()
         if obstacle and self._removal.unshown:
-            return (
-                self._listing_steps() if situation.reading_failure and self._listable_owners else self._locating_steps()
-            )
+            can_listing_help = situation.reading_failure and situation.listable_owners
+            return self._listing_steps() if can_listing_help else self._locating_steps()
         if obstacle and situation.lists_all_but_kms and not self._do_counts_agree():
             return self._steps_beside_key_store()
         if self._was_listing_refused() and not faulty.replacements:
@@ -392,6 +391,8 @@ class _MissingKeyAdvice:
                 situation, (faulty.hsm.hsm_id,), "Keys cannot be listed until this key has more copies."
             )
             return self._after_wait(add, _support_step(situation))
+        if situation.barred_owners:  # a repair accepts only the keys of KMS by their number
+            return self._steps_with_overrides()
         return self._repair_steps(faulty)
 
     def _repair_steps(self, faulty: FaultyHsm) -> Steps:
@@ -401,9 +402,10 @@ class _MissingKeyAdvice:
         support = _optional_support_step(situation)
         if situation.hold and not situation.is_held_for_open_keys:
             return *self._after_wait(release, *self._second_copy()), repair, support, check
-        if not self._listable_owners:
+        if not situation.listable_owners:
             return *self._at_once(repair), support, release, check
-        repair = replace(repair, says=f"{repair.says} It must list the keys of {owner_names(self._listable_owners)}.")
+        owners = owner_names(situation.listable_owners)
+        repair = replace(repair, says=f"{repair.says} It must list the keys of {owners}.")
         return *self._at_once(repair, *self._second_copy()), support, release, check
 
     def _steps_for_gap(self) -> Steps:
@@ -412,7 +414,7 @@ class _MissingKeyAdvice:
             return self._support_steps("The new HSM lacks a key too, and is billed until you remove it.")
         if not self._faulty_ids:  # it was removed after the counts were read
             return _mark_due(_check_step(self._situation, "Check again"))
-        if self._listable_owners:
+        if self._situation.listable_owners:
             return self._listing_steps()
         return self._steps_with_overrides()
 
@@ -490,11 +492,6 @@ class _MissingKeyAdvice:
         """Return the wait for AWS's copy, and the choices, which are due once that is over."""
         wait = self._wait_step()
         return replace(wait, due=not wait.done), *(replace(step, due=wait.done) for step in choices)
-
-    @property
-    def _listable_owners(self) -> list[str]:
-        """The unlisted owners as whom a person can log in."""
-        return [owner for owner in self._situation.unlisted_owners if owner != KMS_USER]
 
     def _next_faulty_hsm(self) -> FaultyHsm:
         """Return the HSM to replace next, by preference one whose replacement has joined."""

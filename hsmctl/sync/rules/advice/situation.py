@@ -44,7 +44,7 @@ from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence
 from hsmctl.sync.rules.evidence.missed_deletions import stored_deletions
 from hsmctl.sync.rules.evidence.stored_findings import from_details
-from hsmctl.sync.rules.evidence.unlisted_owners import last_unlisted_owners
+from hsmctl.sync.rules.evidence.unlisted_owners import last_barred_owners, last_unlisted_owners
 from hsmctl.sync.rules.removing.decision import LeavingHsm, RemovalCounts, RemovalDecision
 from hsmctl.sync.rules.removing.listed_copies import is_at_risk, without_outdated_holders
 
@@ -209,7 +209,7 @@ class Situation:
     interrupted: Sequence[str] = ()
     """The ids of the cluster's open operations that no process is running."""
     password_command: str = ""
-    """The command that lets checks list the keys of the `unlisted_owners`; empty if there is none."""
+    """The command that lets checks list the keys of the `listable_owners`; empty if there is none."""
     checked_users: Collection[str] = ()
     """The crypto users as whom the context logs in."""
     section: ClusterSection | None = None
@@ -321,6 +321,18 @@ class Situation:
     def unlisted_owners(self) -> tuple[str, ...]:
         """Return the crypto users whose keys the last check did not list."""
         return last_unlisted_owners(self.observations, self.now) or ()
+
+    @property
+    def barred_owners(self) -> list[str]:
+        """Return the unlisted owners who have MFA or are retired."""
+        barred_owners = last_barred_owners(self.observations)
+        return [owner for owner in self.unlisted_owners if owner in barred_owners]
+
+    @property
+    def listable_owners(self) -> list[str]:
+        """Return the unlisted owners as whom a person can log in with a password."""
+        excluded_owners = {KMS_USER, *self.barred_owners}
+        return [owner for owner in self.unlisted_owners if owner not in excluded_owners]
 
     @property
     def lists_all_but_kms(self) -> bool:

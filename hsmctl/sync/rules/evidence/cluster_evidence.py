@@ -574,3 +574,8 @@ class ClusterEvidence:
         """Return the users who can own keys and did not log in."""
         unlisted_users = (user for user in self.users or () if user.name not in map(str.lower, self.as_users))
         return tuple(user.name for user in unlisted_users if user.may_own_keys)
+
+    @property
+    def barred_owners(self) -> tuple[str, ...]:
+        """Return the users who can own keys, and whose password would not let a check log in."""
+        return tuple(user.name for user in self.users or () if user.may_own_keys and not user.takes_password)

@@ -47,7 +47,7 @@ from hsmctl.sync.rules.evidence.host_results import failed_hosts
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.sightings import key_sightings, seen_key, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import to_details
-from hsmctl.sync.rules.evidence.unlisted_owners import UNLISTED_OWNERS
+from hsmctl.sync.rules.evidence.unlisted_owners import BARRED_OWNERS, UNLISTED_OWNERS
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason
 from hsmctl.token.rules.key import ObjectClass
 
@@ -110,6 +110,8 @@ def as_sync_check(observation: Observation, report: CoverageReport, earlier: Seq
     details = dict(observation.details)
     if evidence.keys is not None and evidence.unlisted_owners:
         details[UNLISTED_OWNERS] = list(evidence.unlisted_owners)
+        if evidence.barred_owners:
+            details[BARRED_OWNERS] = list(evidence.barred_owners)
     # The findings behind the verdict that are not stored otherwise. Left out are those about counts, which `status`
     # reads itself, and those about an earlier problem whose key or user is no longer listed (GONE).
     check_failures = [
