@@ -6,10 +6,13 @@ uses the passwords that are stored or were typed already. `Logins` turns the occ
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from enum import Flag, auto
+
+from hsmctl.base.errors import NothingTyped
+from hsmctl.base.secret import Secret
 
 
 class Asking(Flag):
@@ -27,16 +30,35 @@ class Asking(Flag):
 
 
 _OCCASIONS: ContextVar[Asking] = ContextVar("occasions", default=Asking.NOTHING)
+_DECLINED: ContextVar[dict[Hashable, NothingTyped] | None] = ContextVar("declined", default=None)
+"""The questions that the running work has asked in vain."""
 
 
 @contextmanager
 def asking(occasions: Asking) -> Iterator[None]:
     """Add these occasions for the work in the `with` block or the decorated function, including its threads."""
     reset_token = _OCCASIONS.set(_OCCASIONS.get() | occasions)
+    declined = _DECLINED.get()
+    declined_token = _DECLINED.set({} if declined is None else declined)
     try:
         yield
     finally:
+        _DECLINED.reset(declined_token)
         _OCCASIONS.reset(reset_token)
+
+
+def unless_declined(question: Hashable, read: Callable[[], Secret]) -> Secret:
+    """Read a password. After an empty entry, raise NothingTyped without a prompt until the outermost `asking` ends."""
+    declined = _DECLINED.get()
+    if declined is None:
+        return read()
+    if question in declined:
+        raise declined[question]
+    try:
+        return read()
+    except NothingTyped as error:
+        declined[question] = error
+        raise
 
 
 def is_asking(occasions: Asking) -> bool:

@@ -6,9 +6,10 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
-from hsmctl.base.asking import Asking, is_asking
+from hsmctl.base.asking import Asking, is_asking, unless_declined
 from hsmctl.base.errors import HsmctlError, Interrupted, NothingTyped, UsageError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, SecretCache, Source, SourceKind, is_stored
 from hsmctl.base.secret_rounds import RecentSecrets, new_round
@@ -93,7 +94,8 @@ class Logins:
         prompt = Prompt(PromptKind.PASSWORD, setting.prompt_name)
         password = None if setting.is_stored else self._deletion_passwords.get(_user_key(cluster, setting.user))
         if password is None:
-            password = self.secret(setting.source or Source(SourceKind.PROMPT), prompt, cluster)
+            read = partial(self.secret, setting.source or Source(SourceKind.PROMPT), prompt, cluster)
+            password = unless_declined(_user_key(cluster, setting.prompt_name), read)
         if setting.source and setting.source.may_ask:
             self.asking_clusters.add(id_of(cluster or ""))
         if setting.user:

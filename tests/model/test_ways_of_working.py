@@ -10,7 +10,7 @@ from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded
 from support.model.judge import Change
 from support.model.keyboard import PROMPT, Keyboard
 from support.model.timeline import HOUR, MINUTE
-from support.model.true_cluster import UNLISTED_OWNER
+from support.model.true_cluster import UNLISTED_OWNER, USERS
 from support.model.walk import walking
 
 from hsmctl.base.errors import ExitCode
@@ -309,3 +309,12 @@ def test_a_replacement_that_counts_on_a_failed_hsm_is_abandoned_for_its_repair()
         operator.follow()
         assert operator.steps[0].startswith("operation abandon"), operator.transcript
         assert second not in scene.cluster.hsms, operator.transcript
+
+
+def test_a_check_of_each_hsm_asks_once_for_a_password_that_is_declined():
+    with working(typed, stored) as scene:
+        keyboard = Keyboard(scene.machine)
+        keyboard.answers = {USERS[-1]: ""}
+        for _ in range(2):
+            keyboard.run("sync check orders --via each-hsm")
+            assert keyboard.asked == [*USERS]
