@@ -63,7 +63,7 @@ from hsmctl.sync.evidence.evidence_check import EvidenceChecks
 from hsmctl.sync.evidence.healed_surpluses import HealedSurpluses
 from hsmctl.sync.evidence.new_hsms import new_hsms
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
-from hsmctl.sync.listing.owner_passwords import listing_command
+from hsmctl.sync.listing.owner_passwords import asks_only_for_repair, listing_command
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.rules.advice.situation import EarlierActions, earlier_actions
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
@@ -257,12 +257,17 @@ class StatusChecks(Service):
         CloudTrail, so it is not done in advance. Nor is reading the counts of a failed HSM.
         """
         facts = self._without_healed_surpluses(facts, deadline)
-        list_keys = listing_command(self.connection, facts.cluster.cluster_id, facts.situation.listable_owners)
+        cluster_id = facts.cluster.cluster_id
+        owners = facts.situation.listable_owners
         refused_passwords = self._refused_passwords(facts, deadline)
         facts = replace(facts, other_passwords=self._other_passwords(facts))
         failed_counts = self.use(ReportedRisks).examine(facts.situation, value_or(facts.coverage, None), deadline)
         facts = replace(
-            facts, refused_passwords=refused_passwords, password_command=list_keys, failed_counts=failed_counts
+            facts,
+            refused_passwords=refused_passwords,
+            password_command=listing_command(self.connection, cluster_id, owners),
+            asks_only_for_repair=asks_only_for_repair(self.connection, cluster_id, owners),
+            failed_counts=failed_counts,
         )
         status = cluster_status(facts, options.oldest_backup)
         ids_without_metrics = frozenset(

@@ -14,6 +14,7 @@ from support.model.true_cluster import UNLISTED_OWNER, USERS
 from support.model.walk import walking
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.host.rules.user import KMS_USER
 
@@ -62,6 +63,15 @@ def lacks_key_beside_unlisted_owner(scene):
 
 def lacks_key_of_count_only_user(scene):
     scene.machine.context = replace(scene.machine.context, count_only_users=(UNLISTED_OWNER,))
+    lacks_unlisted_key(scene)
+
+
+def lacks_key_of_user_whose_stored_password_is_hidden(scene):
+    """`config setup` writes this if the password of another cluster's namesake is skipped."""
+    context = scene.machine.context
+    stored_password = Source(SourceKind.FILE, (str(scene.machine.folder / "password"),))
+    scene.machine.context = replace(context, passwords=context.passwords | {UNLISTED_OWNER: stored_password})
+    change_section(scene, count_only_users=(UNLISTED_OWNER,), passwords={UNLISTED_OWNER: PROMPT})
     lacks_unlisted_key(scene)
 
 
@@ -318,3 +328,11 @@ def test_a_check_of_each_hsm_asks_once_for_a_password_that_is_declined():
         for _ in range(2):
             keyboard.run("sync check orders --via each-hsm")
             assert keyboard.asked == [*USERS]
+
+
+def test_a_gap_of_a_user_for_whom_no_check_asks_leads_to_the_repair():
+    with working(stored, lacks_key_of_user_whose_stored_password_is_hidden) as scene:
+        operator = Operator(scene)
+        assert operator.follow() == "", operator.transcript
+        assert [step.split()[:2] for step in operator.steps] == [["hsm", "replace"]]
+        assert scene.lost_items == []

@@ -139,6 +139,8 @@ class Facts:
     """The users whose password was refused elsewhere, and for whom these settings have another one."""
     password_command: str = ""
     """The command that stores the passwords which the last check lacked to list all keys."""
+    asks_only_for_repair: bool = False
+    """As for `Situation`."""
     price_per_hour: Decimal | None = None
     actions: EarlierActions = field(default_factory=EarlierActions)
     """What the journal says hsmctl has already done to the cluster, such as adding an HSM or setting a hold."""
@@ -242,6 +244,7 @@ class Facts:
             has_client_hosts=self.has_client_hosts,
             price_per_hour=self.price_per_hour,
             password_command=self.password_command,
+            asks_only_for_repair=self.asks_only_for_repair,
             checked_users=self.checked_users,
             has_cli_host=self.has_cli_host,
             section=self.section,

@@ -74,7 +74,7 @@ from hsmctl.sync.evidence.password_problems import PasswordProblems
 from hsmctl.sync.evidence.reported_risks import ReportedRisks
 from hsmctl.sync.listing.key_labels import KeyLabelCache
 from hsmctl.sync.listing.key_listing import KeyListings, ListingLogins
-from hsmctl.sync.listing.owner_passwords import listing_command
+from hsmctl.sync.listing.owner_passwords import asks_only_for_repair, listing_command
 from hsmctl.sync.listing.recent_metrics import RecentMetrics
 from hsmctl.sync.listing.running_changes import settled_users
 from hsmctl.sync.listing.second_listing import CopyWait, has_just_deleted_key
@@ -570,8 +570,12 @@ class EvidenceChecks(Service):
             situation = replace(situation, section=own_section(self.context, cluster, self.account.describe_clusters))
         except HsmctlError as error:
             _logger.info("the journal or the holds were not read: %s", error)
-        list_keys = listing_command(self.connection, cluster.cluster_id, situation.listable_owners)
-        return replace(situation, password_command=list_keys)
+        owners = situation.listable_owners
+        return replace(
+            situation,
+            password_command=listing_command(self.connection, cluster.cluster_id, owners),
+            asks_only_for_repair=asks_only_for_repair(self.connection, cluster.cluster_id, owners),
+        )
 
     def _add_host_report(
         self, evidence: ClusterEvidence, console: CliConsole, deadline: float | None = None, *, anchors: bool

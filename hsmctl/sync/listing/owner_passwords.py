@@ -33,9 +33,15 @@ def password_command(connection: Connection, cluster_id: str, owners: Collection
 def listing_command(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:
     """Return the check that asks for these users' passwords; if none would, their `password_command`."""
     store_passwords = password_command(connection, cluster_id, owners)
-    if store_passwords and _are_asked_for(connection, cluster_id, {*owners} - {KMS_USER}):
+    if store_passwords and _are_asked_for(connection, cluster_id, owners):
         return _asking_check(cluster_id)
     return store_passwords
+
+
+def asks_only_for_repair(connection: Connection, cluster_id: str, owners: Collection[str]) -> bool:
+    """Return whether all these users have a password's place, but a `prompt` that keeps checks from asking for it."""
+    have_places = all(connection.logins.find(cluster_id, owner).source for owner in owners)
+    return have_places and not _are_asked_for(connection, cluster_id, owners)
 
 
 def typing_hint(connection: Connection, cluster_id: str, owners: Collection[str]) -> str:

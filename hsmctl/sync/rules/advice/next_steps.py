@@ -414,6 +414,8 @@ class _MissingKeyAdvice:
             return self._support_steps("The new HSM lacks a key too, and is billed until you remove it.")
         if not self._faulty_ids:  # it was removed after the counts were read
             return _mark_due(_check_step(self._situation, "Check again"))
+        if self._situation.asks_only_for_repair and not self._situation.barred_owners:
+            return self._repair_steps(self._next_faulty_hsm())
         if self._situation.listable_owners:
             return self._listing_steps()
         return self._steps_with_overrides()
@@ -887,7 +889,8 @@ def _listing_step(situation: Situation, faulty: Sequence[str]) -> NextStep:
         return _support_step(situation, f"{risk}. {_AWS_IGNORES_HOLDS}")
     if isinstance(listing, Command) and listing.verb == "sync check":
         return NextStep(StepAction.REPLACE, "List the owner's keys", f"{risk}.", listing)
-    return NextStep(StepAction.REPLACE, "Give the password's place, or `prompt` to type it", f"{risk}.", listing)
+    or_type = "" if situation.asks_only_for_repair else ", or `prompt` to type it"
+    return NextStep(StepAction.REPLACE, f"Give the password's place{or_type}", f"{risk}.", listing)
 
 
 def _doubt_of_counts(hsms: Sequence[LeavingHsm]) -> str:

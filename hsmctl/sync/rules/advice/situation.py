@@ -210,6 +210,8 @@ class Situation:
     """The ids of the cluster's open operations that no process is running."""
     password_command: str = ""
     """The command that lets checks list the keys of the `listable_owners`; empty if there is none."""
+    asks_only_for_repair: bool = False
+    """Whether their passwords are typed, and no check asks for all of them."""
     checked_users: Collection[str] = ()
     """The crypto users as whom the context logs in."""
     section: ClusterSection | None = None
