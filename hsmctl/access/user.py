@@ -55,6 +55,7 @@ from hsmctl.host.rules.user import (
     as_admin,
     check_name,
     find,
+    with_known,
     with_retired,
 )
 from hsmctl.key.admin_login.admins import Admins
@@ -194,8 +195,9 @@ class UserAccounts(AdminPlans):
         checks = self.use(EvidenceChecks)
         memory = checks.recall(cluster)
         listing = self.list(cluster, host)
-        retired_names = self.connection.context_of(cluster).retired_users
-        listing = replace(listing, users=with_retired(listing.users, retired_names))
+        context = self.connection.context_of(cluster)
+        users = with_known(with_retired(listing.users, context.retired_users), context.known_users)
+        listing = replace(listing, users=users)
         evidence = ClusterEvidence(
             cluster_id=cluster.cluster_id,
             active=tuple(hsm.hsm_id for hsm in cluster.active_hsms),

@@ -336,3 +336,17 @@ def test_a_gap_of_a_user_for_whom_no_check_asks_leads_to_the_repair():
         assert operator.follow() == "", operator.transcript
         assert [step.split()[:2] for step in operator.steps] == [["hsm", "replace"]]
         assert scene.lost_items == []
+
+
+@pytest.mark.parametrize("setting", [{"passwords": {"bob": PROMPT}}, {"admin_keys": {"bob": "bob.key"}}])
+@pytest.mark.parametrize(
+    "line", ["sync check orders", "user list orders", "user unlock admin --cluster orders --dry-run"]
+)
+def test_advice_prefers_an_admin_whom_the_settings_name(line, setting):
+    with working(stored, stored) as scene:
+        for hsm in scene.cluster.hsms.values():
+            admin = hsm.users["admin"]
+            hsm.users |= {"admin": replace(admin, failures=5), "alice": replace(admin), "bob": replace(admin)}
+        change_section(scene, **setting)
+        ran = scene.run(line)
+        assert {*re.findall(r"--admin (\w+)", ran.out + ran.err)} == {"bob"}

@@ -162,6 +162,11 @@ class Context:
         return "" if is_only_counted else self.user, *self.crypto_users
 
     @property
+    def known_users(self) -> tuple[str, ...]:
+        """The users who have an entry under `passwords` or `admin_keys`."""
+        return *self.passwords, *self.admin_keys
+
+    @property
     def excused_users(self) -> tuple[str, ...]:
         """The crypto users whose keys may just be counted, and those that are meant to stay locked."""
         return *self.count_only_users, *self.retired_users

@@ -61,6 +61,8 @@ class HsmUser:
     """Other members of the answer, unchanged."""
     is_retired: bool = False
     """Whether the settings say that it is meant to stay locked. Only checks and listings set it, never a change."""
+    is_known_here: bool = False
+    """Whether the settings name its password or key. It is set only where advice chooses an admin."""
 
     @property
     def healthy(self) -> bool:
@@ -162,6 +164,12 @@ def with_retired(users: Iterable[HsmUser], retired_names: Iterable[str]) -> tupl
     return tuple(replace(user, is_retired=user.name.lower() in names) for user in users)
 
 
+def with_known(users: Iterable[HsmUser], known_names: Iterable[str]) -> tuple[HsmUser, ...]:
+    """Mark the users whose passwords or keys the settings name, so that advice prefers such an admin."""
+    names = {name.lower() for name in known_names}
+    return tuple(replace(user, is_known_here=user.name.lower() in names) for user in users)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HsmInfo:
     """One entry of `cluster hsm-info`: an HSM that the client host is connected to. The answer has no HSM ids."""
@@ -237,7 +245,11 @@ def acting_admin(users: Sequence[HsmUser]) -> str | None:
     if not admins:  # the cluster is not activated, or the roles were not read
         return ADMIN_NAME
     usable = [admin for admin in admins if admin.locked in ("false", UNKNOWN) and admin.coverage in (FULL, UNKNOWN)]
-    best = min(usable, key=lambda admin: (not admin.healthy, admin.name != ADMIN_NAME, bool(admin.mfa)), default=None)
+    best = min(
+        usable,
+        key=lambda admin: (not admin.healthy, admin.name != ADMIN_NAME, not admin.is_known_here, bool(admin.mfa)),
+        default=None,
+    )
     return best.name if best else None
 
 

@@ -57,7 +57,7 @@ from hsmctl.cluster.successors import Successors
 from hsmctl.connection import Service
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.serving import NotServed, SkippedHost
-from hsmctl.host.rules.user import Role, UserDefect, acting_admin, with_retired
+from hsmctl.host.rules.user import Role, UserDefect, acting_admin, with_known, with_retired
 from hsmctl.password.places import PasswordPlaces
 from hsmctl.password.rules.stored_password import StoredPassword
 from hsmctl.state.recall import recall_if_readable
@@ -587,9 +587,10 @@ class EvidenceChecks(Service):
         Args:
             anchors: Whether to read the trust anchors of mutual TLS; hsm1.medium has none.
         """
-        retired_names = self.connection.context_of(evidence.cluster_id).retired_users
+        context = self.connection.context_of(evidence.cluster_id)
         hsms = console.hsms()
-        users = with_retired(settled_users(self.connection, evidence.cluster_id, console, deadline), retired_names)
+        users = settled_users(self.connection, evidence.cluster_id, console, deadline)
+        users = with_known(with_retired(users, context.retired_users), context.known_users)
         evidence = replace(evidence, host=console.host, hsms_at_start=hsms, connected=len(hsms), users=users)
         if entry := console.configuration().entry_for(evidence.cluster_id):
             evidence = replace(evidence, configured=entry.addresses)
