@@ -61,13 +61,13 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
     """Return an operation's title, its current step, and that step's elapsed and usual time.
 
     While the step waits for quorum approvals (`approval_request`), its last progress message replaces the position and
-    the step's title.
+    the step's title. While its safety checks wait, that is said instead of the title.
     """
     step = current_step(counted_steps(run.plan), run.done)
     spent = run.time_spent(step, now) or timedelta()
     times = elapsed_text(spent)
     times_role = TextRole.PLAIN
-    if step.usual:
+    if step.usual and not run.awaited:
         times += f", usually {elapsed_text(step.usual)}"
         if spent > step.usual:
             times_role = TextRole.WARN
@@ -75,7 +75,7 @@ def progress_line(run: RunningChange, now: datetime, width: int) -> Spans:
         times = "stopping"
         times_role = TextRole.WARN
     count = f"  {run.position}"
-    step_text = f": {step.title}"
+    step_text = f": {run.awaited or step.title}"
     if run.approval_request:  # its progress names those who have signed
         count = "  " + run.messages[-1][1]
         step_text = ""

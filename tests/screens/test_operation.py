@@ -18,7 +18,7 @@ from textual.widgets import Button
 
 from hsmctl.app.plans import playbook_of
 from hsmctl.base.secret import Prompt, PromptKind, Secret
-from hsmctl.change.rules.event import StepDone
+from hsmctl.change.rules.event import StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.plan import Effect, Plan, Step
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.cluster.rules.actions import ClusterAction
@@ -26,6 +26,7 @@ from hsmctl.screens.state.facts.running_change import RunningChange, with_event
 from hsmctl.screens.state.facts.step_counter import counted_steps
 from hsmctl.screens.views.operation import OperationEntry, OperationScreen, step_lines
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.operation_strip import progress_line
 
 pytestmark = pytest.mark.extended
 
@@ -291,3 +292,18 @@ def test_the_time_of_a_step_runs_while_its_safety_checks_wait() -> None:
     began = World().clock.now()
     run = with_event(RunningChange(plan=_plan(), began=began), StepDone(1, {}), began)
     assert run.time_spent(counted_steps(run.plan)[0], began + timedelta(minutes=2)) == timedelta(minutes=2)
+
+
+def test_the_strip_shows_the_wait_of_a_safety_check_instead_of_the_deletion() -> None:
+    now = World().clock.now()
+    deletion = Step(action=ClusterAction.DELETE_HSM, says="delete hsm-a")
+    run = RunningChange(plan=replace(_plan(), steps=(deletion,)), began=now)
+    waiting = with_event(run, StepProgress(1, "waiting for CloudWatch", timedelta()), now)
+    deleting = with_event(
+        with_event(waiting, StepStarted(1, deletion), now), StepProgress(1, "calling", timedelta()), now
+    )
+    waiting_line, deleting_line = (
+        "".join(text for text, _ in progress_line(each, now, 120)) for each in (waiting, deleting)
+    )
+    assert "of 1: waiting for CloudWatch" in waiting_line
+    assert "of 1: delete hsm-a" in deleting_line.lower()

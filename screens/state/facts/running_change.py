@@ -43,6 +43,10 @@ class RunningChange:
     """Empty until the journal has recorded it."""
     step_began: datetime | None = None
     """When the current step began, or the safety checks before it, which can wait for minutes."""
+    has_step_started: bool = False
+    """Whether the safety checks before the current step are over."""
+    awaited: str = ""
+    """What those checks say that they are waiting for."""
     done: int = 0
     """The number of the journal's steps that are finished. The next one is the current one."""
     took: Mapping[int, timedelta] = field(default_factory=dict)
@@ -162,16 +166,16 @@ def with_event(run: RunningChange, event: Event, now: datetime) -> RunningChange
                 run = replace(run, done=0, took={})
             return replace(run, operation_id=operation_id, plan=plan, step_began=now)
         case StepStarted(_, step):
-            return _with_message(replace(run, step_began=now), step.says, now)
+            return _with_message(replace(run, step_began=now, has_step_started=True, awaited=""), step.says, now)
         case StepProgress(_, text, _, _):
             for command in commands_in(text):
                 if command.verb == "quorum sign":
                     run = replace(run, approval_request=command)
-            return _with_message(run, text, now)
+            return _with_message(replace(run, awaited="" if run.has_step_started else text), text, now)
         case StepDone(number, results):
             run = replace(run, results={**run.results, **results})
             took = {**run.took, number: now - (run.step_began or now)}
-            return replace(run, done=number, took=took, step_began=now, approval_request=None)
+            return replace(run, done=number, took=took, step_began=now, has_step_started=False, approval_request=None)
         case OperationFinished():
             return replace(_with_message(run, "done", now), ended=now)
 
