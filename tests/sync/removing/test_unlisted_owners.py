@@ -99,16 +99,17 @@ def test_it_is_checked_again_before_the_deletion(tmp_path):
 @pytest.mark.parametrize("command", ["sync check", "status"])
 def test_the_repair_offers_the_password_before_it_buys_an_hsm(tmp_path, command):
     out = world_after(tmp_path, miss_counted_key, check_keys, hold).run(*command.split()).out
-    before_purchase, _, _ = out.partition("next: hsmctl hsm add")
-    assert "next: hsmctl config set passwords.payments" in before_purchase
-    assert f"only --allow-last-copy removes {SECOND}" in before_purchase
+    assert "next: hsmctl config set passwords.payments" in out
+    assert f"{SECOND} may hold the last copy of a key of payments" in out
+    assert "next: hsmctl hsm" not in out
 
 
 def test_no_password_is_offered_for_the_user_of_kms(tmp_path):
     world = world_after(tmp_path, miss_counted_key, check_keys, hold, shape=replace(TWO_HOSTS, has_key_store=True))
     out = world.run("sync", "check").out
     assert "config set" not in out
-    assert "next: hsmctl hsm add" in out
+    assert "next: hsmctl sync evidence" in out
+    assert f"Or release the hold, to replace {SECOND}" in out
 
 
 MISSING = StoredFinding(
