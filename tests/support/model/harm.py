@@ -139,8 +139,8 @@ class HarmWatch:
         actions = [step.action for step in plan.steps]
         if plan.cluster_id not in self._cloud.held or ClusterAction.CREATE_HSM in actions:
             return False
-        states = self._cloud.states(plan.cluster_id).values()
-        present_count = sum(state is not HsmState.DELETE_IN_PROGRESS for state in states)
+        hsms = self._cloud.held[plan.cluster_id].hsms
+        present_count = sum(hsm.state is not HsmState.DELETE_IN_PROGRESS and not hsm.creation_failed for hsm in hsms)
         return actions.count(ClusterAction.DELETE_HSM) >= present_count
 
     def _service(self):

@@ -638,7 +638,9 @@ def test_the_return_of_a_dead_hsm_clears_no_surplus_of_kms(beside_kms):
     create_key_on_the_others(beside_kms, "kmsuser")
     beside_kms.cluster.set_dead(beside_kms.faulty, is_dead=False)
     beside_kms.sleep(HOUR)
-    beside_kms.assert_stopped(beside_kms.repair(), "would destroy 1 key", bought=1)
+    ran = beside_kms.repair()
+    beside_kms.assert_stopped(ran, "counted 1 more key than the others", bought=1)
+    assert "hint: keep the HSM, and ask AWS Support" in ran.err
 
 
 def note_surplus(incident, label):
@@ -658,7 +660,7 @@ def remove_after_return(incident):
 def test_a_plain_removal_knows_the_surplus_that_a_repair_has_found(beside_kms):
     note_surplus(beside_kms, KMS_KEY)
     create_key_on_the_others(beside_kms, "kmsuser")
-    beside_kms.assert_stopped(remove_after_return(beside_kms), "would destroy 1 key", bought=1)
+    beside_kms.assert_stopped(remove_after_return(beside_kms), "counted 1 more key than the others", bought=1)
 
 
 def remove_unequal(incident):

@@ -221,6 +221,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         repairs.append("follow the steps of " + Command("sync check", cluster=cluster_id))
     if repairs:
         yield join_text(", then ", repairs)
+    elif has_unlisted:
+        yield "keep the HSM, and " + support
     if not has_unlisted and not all(copy.is_user for copy in risks.copies):
         if risks.password_command:
             yield f"let hsmctl list the keys of {list_names(risks.owners_to_list)}: " + risks.password_command
