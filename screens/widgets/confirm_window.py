@@ -147,8 +147,8 @@ class ConfirmWindow(Window[Plan | None]):
     AUTO_FOCUS = ""  # set when the window is mounted
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "dismiss(None)", "cancel", show=False),
-        Binding("right", "app.focus_next", "next field", show=False),
-        Binding("left", "app.focus_previous", "previous field", show=False),
+        Binding("right", "tab(1)", "next field", show=False),
+        Binding("left", "tab(-1)", "previous field", show=False),
         Binding("down", "move(1)", "next failed check, or next field", show=False),
         Binding("up", "move(-1)", "previous failed check, or previous field", show=False),
         Binding("tab", "tab(1)", "next field, details or button", show=False),
@@ -529,18 +529,6 @@ class ConfirmWindow(Window[Plan | None]):
         self._frame.remove_class("-long", "-pinned")
         self.call_after_refresh(self._fit)
 
-    def focus_next(self, selector: str | type[Widget] = "*") -> Widget | None:
-        """Move the cursor on; its first move begins at the buttons."""
-        if self.focused is None:
-            self.set_focus(self.query_one("#cancel"), scroll_visible=False)
-        return super().focus_next(selector)
-
-    def focus_previous(self, selector: str | type[Widget] = "*") -> Widget | None:
-        """Move the cursor back; its first move begins at the buttons."""
-        if self.focused is None:
-            self.set_focus(self.query_one("#cancel"), scroll_visible=False)
-        return super().focus_previous(selector)
-
     def on_descendant_focus(self) -> None:
         """Show the keys that work where the cursor is."""
         self._update_key_hints()
@@ -569,13 +557,16 @@ class ConfirmWindow(Window[Plan | None]):
 
     def action_move(self, by: int) -> None:
         """Show another check of a refusal, or else move the cursor."""
-        if self._is_refused and len(self._refusal.checks) > 1:
+        if self._hides_checks:
             self._refusal.move(by)
             self._update_verdict()
-        elif by > 0:
-            self.focus_next()
         else:
-            self.focus_previous()
+            self.action_tab(by)
+
+    @property
+    def _hides_checks(self) -> bool:
+        """Whether this is a refusal with more checks than the one that is shown."""
+        return self._is_refused and len(self._refusal.checks) > 1
 
     def action_tab(self, by: int) -> None:
         """Move the cursor to where the last line says."""
@@ -640,7 +631,7 @@ class ConfirmWindow(Window[Plan | None]):
         else:
             if self._is_refused and self._fix_command and not is_details(self.focused):
                 keys.append("Y copy")
-            keys.append(tab_hint(self))
+            keys.append(tab_hint(self, arrows_move=not self._hides_checks))
         self._frame.name_keys((*keys, "esc cancel"))
 
     @on(Input.Changed)

@@ -50,6 +50,8 @@ class Refusal:
         yield from check_lines([wording.check(check)], width)
         if fix:
             yield _INDENT, *keycap("f", fix.title)
+        if check.waiver and not self.checks[0].waiver:
+            yield _INDENT, ("This can be waived only after check 1 passes.", TextRole.PLAIN)
         if len(self.checks) > 1:
             count = f"Failed check {self._position + 1} of {len(self.checks)}. "
             yield ()

@@ -268,7 +268,7 @@ async def test_a_record_of_a_step_says_what_the_step_is_and_leads_to_its_operati
         await stage.press("enter")
         await stage.enter("add eu-central-1b")
         await stage.sees("Create an HSM")
-        await stage.press("shift+tab", "enter")
+        await stage.press("tab", "enter")
         await stage.settle()
         await stage.enter("log")
         await stage.sees_line("Step done", "1 create an HSM in eu-central-1b")

@@ -46,7 +46,7 @@ async def test_a_new_cluster_fits_80x24_and_its_price_is_set_with_a_key(tmp_path
         await stage.pilot.press("plus")
         await stage.sees("Review plan")
         await stage.pilot.press("o", "ctrl+j")
-        await stage.sees("10 More AZs", "Steps 7 and 8 cannot be undone", "press ^s", "IAM permissions", "tab details")
+        await stage.sees("10 More AZs", "Steps 7 and 8 cannot be undone", "press ^s", "IAM permissions", "↑ details")
         assert "config set" not in stage.text
         await stage.pilot.press("ctrl+s")
         await stage.sees("Price per hour")

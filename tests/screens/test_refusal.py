@@ -33,6 +33,7 @@ HOLD = Precondition(what="there is no hold", holds=False)
 PARTIAL = Precondition(what="every client reaches another HSM", holds=True, unknown=True)
 PASSED = Precondition(what="it is well", holds=True)
 DELETE = Step(action=ClusterAction.DELETE_HSM, says="delete the HSM", effect=Effect.DESTROY, inputs={"hsm": HSMS[0]})
+CREATE = Step(action=ClusterAction.CREATE_HSM, says="create an HSM")
 
 
 def plan_with(*checks):
@@ -65,6 +66,14 @@ async def open_window(stage, *checks):
 )
 def test_the_gravest_check_is_shown(checks, shown):
     assert Refusal(checks, {}).shown is shown
+
+
+@pytest.mark.parametrize(("checks", "is_said"), [((HOLD, SIZE), True), ((ZONES, SIZE), False), ((HOLD, HOLD), False)])
+def test_a_check_says_if_another_keeps_it_from_being_waived(checks, is_said):
+    refusal = Refusal(checks, {})
+    refusal.move(1)
+    shown = "".join(text for line in refusal.lines(PlanWording(), 80) for text, _ in line)
+    assert ("can be waived only after check 1 passes" in shown) is is_said
 
 
 async def test_a_refusal_has_one_check_and_no_field_until_the_operator_waives():
@@ -115,15 +124,48 @@ async def test_letters_that_miss_the_field_for_a_reason_run_nothing():
         assert fixes_run == [FIX]
 
 
-@pytest.mark.parametrize("checks", [(PASSED,), (PASSED, SIZE)])
+@pytest.mark.parametrize("checks", [(PASSED,), (PASSED, SIZE), (PASSED, SIZE, ZONES)])
 async def test_tab_leads_where_the_last_line_says(checks):
     async with opened(World()) as stage:
         await open_window(stage, *checks)
-        await stage.sees("tab details")
         for _ in range(5):
             promises_details = "tab details" in stage.text
             await stage.pilot.press("tab")
             assert is_details(stage.app.focused) is promises_details
+
+
+async def test_the_last_line_names_the_arrow_where_that_leads_to_the_details():
+    async with opened() as stage:
+        await open_window(stage, PASSED)
+        await stage.sees("↑ details")
+        await stage.pilot.press("up")
+        assert is_details(stage.app.focused)
+
+
+async def test_the_last_line_does_not_name_an_arrow_that_shows_another_check():
+    async with opened() as stage:
+        await open_window(stage, PASSED, SIZE, ZONES)
+        await stage.pilot.press("shift+tab")
+        await stage.sees("tab buttons")
+
+
+@pytest.mark.parametrize(
+    ("step", "keys", "is_applied"),
+    [
+        (CREATE, ("tab", "enter"), True),
+        (CREATE, ("shift+tab", "enter"), False),
+        (DELETE, (*HSMS[0][-6:], "tab", "tab", "enter"), True),
+        (DELETE, (*HSMS[0][-6:], "shift+tab", "enter"), False),
+    ],
+)
+async def test_tab_leads_on_to_apply_and_shift_tab_back_to_the_details(step, keys, is_applied):
+    answers = []
+    async with opened() as stage:
+        plan = replace(plan_with(PASSED), steps=(step,))
+        await stage.app.push_screen(ConfirmWindow(plan), answers.append)
+        await stage.sees("esc cancel")
+        await stage.pilot.press(*keys)
+        assert answers == ([plan] if is_applied else [])
 
 
 @pytest.mark.parametrize(("shares_zone", "is_warned"), [(False, True), (True, False)])
@@ -143,7 +185,7 @@ def test_the_time_of_a_plan_in_the_lab_is_named_as_that_of_aws(in_lab):
     assert ("on AWS, less in the lab" in shown) is in_lab
 
 
-@pytest.mark.parametrize("keys", [("enter",), ("down", "enter")])
+@pytest.mark.parametrize("keys", [("enter",), ("up", "down", "down", "enter")])
 async def test_keys_that_were_typed_ahead_do_not_begin_a_waiver(keys):
     async with opened() as stage:
         stage.app.key_queue.reaction_seconds = 60.0

@@ -85,7 +85,7 @@ async def test_a_menu_is_about_the_marked_key_and_never_about_the_next(tmp_path)
         assert stage.app.current_screen.chosen == ()
 
 
-@pytest.mark.parametrize("keys", [("ctrl+j",), ("shift+tab", "enter")])
+@pytest.mark.parametrize("keys", [("ctrl+j",), ("tab", "enter")])
 async def test_a_plan_that_has_only_just_appeared_is_not_applied(tmp_path, keys):
     async with on_keys(tmp_path) as (stage, _):
         stage.app.key_queue.reaction_seconds = 60.0
