@@ -43,6 +43,8 @@ class TableColumn(NamedTuple, Generic[Item]):
     """Draws an item with several styles."""
     grows: bool = False
     """Whether the column becomes wider if its content needs it and there is room."""
+    measures_all: bool = False
+    """Whether it grows for a text that only a few rows of a long table have. That text must be quick to get."""
     fills: bool = False
     """Whether the column takes all the room that the others leave."""
     align_right: bool = False
@@ -213,7 +215,7 @@ def lay_out(columns: Sequence[TableColumn[Item]], items: Sequence[Item], width: 
     room = width - 1
     min_widths = [column.width for column in columns]
     sample = items[:: max(1, len(items) // _MAX_MEASURED_ROWS)]
-    wanted_widths = [_wanted_width(column, sample) for column in columns]
+    wanted_widths = [_wanted_width(column, items, sample) for column in columns]
     gaps = len(columns) - 1
     is_roomy = sum(wanted_widths) + _WIDE_GAP * gaps <= room
     gap = _WIDE_GAP if is_roomy else _TIGHT_GAP
@@ -242,9 +244,11 @@ def share_room(least: Sequence[int], wanted: Sequence[int], room: int) -> list[i
     return widths
 
 
-def _wanted_width(column: TableColumn[Any], sample: Sequence[Any]) -> int:
+def _wanted_width(column: TableColumn[Any], items: Sequence[Any], sample: Sequence[Any]) -> int:
     """Return the width that a column asks for: if it grows, that of its longest cell."""
     if not column.grows:
         return column.width
+    if column.measures_all:
+        sample = list(dict(zip(map(column.text, items), items, strict=True)).values())
     cells = (sum(cell_len(printable(text)) for text, _ in column.spans(item)) for item in sample)
     return max(column.width, *(cell_len(head) for head in column.heading), max(cells, default=0))

@@ -75,3 +75,16 @@ def test_a_new_key_is_not_taken_for_the_older_namesake_of_another_user(tmp_path)
     rows = key_rows(connection, three_hsms(), listing, SyncCheck(), CliListing(earlier, 3, NOW)).rows
     namesakes = {(row.owner, row.is_foreign) for row in rows if row.key.identity.label == b"tls"}
     assert namesakes == {("", False), ("billing", True)}
+
+
+async def test_the_owner_of_one_key_among_hundreds_is_not_cut(tmp_path):
+    more = [replace(OWN, reference=f"0x{number:x}", label=f"web-{number}") for number in range(10, 1000)]
+    world = World()
+    rare = owned_key(2, "urgent", "billing_service", attributes={"encrypt": True})
+    hold_keys(world, OWN, rare, *more)
+    world.tokens.held[CLUSTER] = [as_key(key) for key in (OWN, *more)]
+    world.tokens.hidden = 1
+    async with opened(world, context_with_passwords(tmp_path, "billing_service"), (120, 40)) as stage:
+        await stage.press("K")
+        await stage.sees("Keys of 2 crypto users")
+        await stage.sees_line("urgent", "billing_service")

@@ -245,7 +245,7 @@ _COLUMNS: tuple[TableColumn[KeyGroupRow], ...] = (
         grows=True,
         from_width=66,
     ),
-    _optional_column("OWNER", lambda row: row.owner, 100),
+    _optional_column("OWNER", lambda row: row.owner, 100)._replace(measures_all=True),
     _optional_column("ID", lambda row: row.key.identity.key_id.hex(), 116),
     _optional_column("PRINT", _fingerprint, 150),
     TableColumn(
