@@ -12,7 +12,7 @@ import logging
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from hsmctl.base.command import Blank, Command
+from hsmctl.base.command import Blank, Command, join_text
 from hsmctl.base.errors import Conflict, Denied, HsmctlError, Interrupted, Partial
 from hsmctl.change.playbook import Playbook, Reader
 from hsmctl.change.rules.impact import (
@@ -270,7 +270,7 @@ class OperationChecks:
             what = f"step {record.number} can run"
             fix = error.hint
             if record.changed or not self._playbook.stop_note(operation):
-                fix += "; to close the operation: " + _abandon_command(operation)
+                fix = join_text("; ", (fix, "to close the operation: " + _abandon_command(operation)))
             yield Precondition(what=what, problem=error.what, holds=False, why=error.why, fix=fix)
         except HsmctlError as error:
             what = f"step {record.number} is checked when it starts"

@@ -374,3 +374,18 @@ def test_what_exists_is_locked_for_all_accounts(estate: Estate, tmp_path: Path, 
         next(events)
         with pytest.raises(Conflict, match="is being changed"), locks.hold(change.target, OTHER_ACCOUNT):
             pass
+
+
+@pytest.mark.parametrize(("hint", "beginning"), [("", "to close"), ("wait", "wait; to close")])
+def test_a_refused_resume_advises_closing_after_the_hint_if_there_is_one(
+    estate: Estate, hint: str, beginning: str
+) -> None:
+    def refuse(*_: object) -> list[Precondition]:
+        raise Conflict("no such zone", hint=hint)
+
+    estate.dies_before = ClusterAction.CREATE_HSM
+    with pytest.raises(Killed):
+        list(estate.operations().apply(plan(), estate.playbook))
+    playbook = Playbook({action: Runner(estate.run, estate.look, checks=refuse) for action in ACTIONS})
+    (check,) = estate.operations().review(estate.operations().find("OP1"), playbook).unmet
+    assert check.fix.startswith(f"{beginning} the operation: hsmctl operation abandon")
