@@ -21,13 +21,10 @@ RUNNING = sign(Mark.PENDING), (" running ", TextRole.ACCENT)
 def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     """Return the checklist, the `caution` (what must not be done), and the notes and keys of the current step.
 
-    A height of 0 means no limit. If the rows do not fit, only the current one is shown. Neither `f` nor `Y` is offered
-    while AWS is creating or deleting an HSM for the step (`is_running`).
+    A height of 0 means no limit. If not everything fits, the other rows get one line each, or else only the current one
+    is shown. Neither `f` nor `Y` is offered while AWS is creating or deleting an HSM for the step (`is_running`).
     """
     due = repair.due
-    rows = [line for position in range(len(repair.rows)) for line in _step_lines(repair, position, room.width)]
-    if 0 < room.height < len(rows):
-        rows = _step_lines(repair, repair.current, room.width)
     notes = [due.says]
     keys: Spans = ()
     is_choice = due.action is not StepAction.HOLD  # the steps beside a hold are not taken instead of it
@@ -44,6 +41,11 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
         sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
         warning = tinted(sentences, TextRole.WARN)
     key_lines = [(SPACE, *keys)] if keys else []
+    rows = _row_lines(repair, room.width, wraps_all=True)
+    if 0 < room.height < len(rows) + len(note_lines) + len(warning) + len(key_lines):
+        rows = _row_lines(repair, room.width, wraps_all=False)
+    if 0 < room.height < len(rows):
+        rows = _step_lines(repair, repair.current, room.width)
     blocks = [block for block in (rows, note_lines, warning, key_lines) if block]
     spaced = [line for block in blocks for line in ((), *block)][1:]
     if len(spaced) <= room.height:
@@ -63,14 +65,14 @@ def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
     return list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
 
 
-def _past_step_line(text: str, *, is_done: bool) -> Spans:
-    if is_done:
-        return SPACE, sign(Mark.REPORTED), (text, TextRole.PLAIN)
-    return SPACE, (f"–{text}", TextRole.MUTED)
+def _row_lines(repair: Repair, width: int, *, wraps_all: bool) -> list[Spans]:
+    return [
+        line for position in range(len(repair.rows)) for line in _step_lines(repair, position, width, wraps=wraps_all)
+    ]
 
 
-def _step_lines(repair: Repair, position: int, width: int) -> list[Spans]:
-    """Return one row of the checklist: past, current or still to come. Only the current one is wrapped.
+def _step_lines(repair: Repair, position: int, width: int, *, wraps: bool = False) -> list[Spans]:
+    """Return one row of the checklist: past, current or still to come. The current one is always wrapped.
 
     A row before the current one that was not done gets a dash. Rows are numbered only if there are several, which is
     when `repair.progress` is not empty.
@@ -86,6 +88,10 @@ def _step_lines(repair: Repair, position: int, width: int) -> list[Spans]:
         spans = SPACE, ("●", TextRole.HEADING), (label, TextRole.STRONG), (title, TextRole.STRONG)
         first, *more = wrap_spans(spans, width - sum(len(text) for text, _ in right) - 2)
         return [align_left_and_right(first, right, width), *more]
-    if is_done or position < repair.current:
-        return [_past_step_line(label + title, is_done=is_done)]
-    return [(SPACE, (f"○{label}{title}", TextRole.MUTED))]
+    row: Spans
+    if is_done:
+        row = SPACE, sign(Mark.REPORTED), (label, TextRole.PLAIN), (title, TextRole.PLAIN)
+    else:
+        bullet = "–" if position < repair.current else "○"
+        row = SPACE, (bullet + label, TextRole.MUTED), (title, TextRole.MUTED)
+    return list(wrap_spans(row, width)) if wraps else [row]

@@ -18,6 +18,9 @@ from hsmctl.sync.rules.verdict import check_mark
 
 _SOURCES = {"": "", ClueSource.INFERRED: ClueSource.INFERRED, ClueSource.AUDIT_LOG: "from the audit log"}
 """The labels of clue sources that are not worded as "reported by …"."""
+_SHORTEST_TITLE = 20
+"""The least width for a clue's title beside its source. With less, the source gets a line of its own."""
+_RAIL: Spans = SPACE, ("│", TextRole.LINE)
 
 
 def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
@@ -36,7 +39,8 @@ def finding_lines(finding: SyncFinding, room: Size) -> list[Spans]:
         for line in fact_lines([(pair[0].ljust(6), pair[1])], room.width)
     ]
     full_evidence = clue_lines(clues, mark, room.width)
-    layouts = [full_evidence, clue_lines(clues, mark, room.width, short=True)]
+    unspaced = [line for line in full_evidence if line != _RAIL]
+    layouts = [full_evidence, unspaced, clue_lines(clues, mark, room.width, short=True)]
     if facts:
         layouts.insert(0, [*facts, (), *full_evidence])
     return next((layout for layout in layouts if len(layout) <= room.height), clue_lines(clues[-1:], mark, room.width))
@@ -59,17 +63,21 @@ def clue_lines(clues: Sequence[Clue], mark: Mark, width: int, *, short: bool = F
             lead = sign(mark)
         else:
             lead = (str(number), TextRole.HEADING)
-        stroke = " " if last else "│"
-        rail: Spans = SPACE, (stroke, TextRole.LINE)
-        first, *more = wrap_text(clue.title, max(20, width - len(source[0]) - 6))
+        rail: Spans = (SPACE, SPACE) if last else _RAIL
+        title_width = width - len(source[0]) - 6
+        is_source_beside = title_width >= _SHORTEST_TITLE
+        first, *more = wrap_text(clue.title, title_width if is_source_beside else width - 5)
+        title: Spans = SPACE, lead, (f"  {first}", TextRole.STRONG)
         says = []
         if last or not short:
             says = wrap_text(clue.says, max(20, width - 5))
         block = [
-            align_left_and_right((SPACE, lead, (f"  {first}", TextRole.STRONG)), (source,), width),
+            align_left_and_right(title, (source,), width) if is_source_beside else title,
             *((*rail, (f"  {line}", TextRole.STRONG)) for line in more),
-            *((*rail, (f"  {line}", TextRole.PLAIN)) for line in says),
         ]
+        if not is_source_beside:
+            block.append((*rail, SPACE, SPACE, source))
+        block += ((*rail, (f"  {line}", TextRole.PLAIN)) for line in says)
         if concludes:
             lines += tinted(block, role(mark))
         else:
