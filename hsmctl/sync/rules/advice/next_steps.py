@@ -157,7 +157,11 @@ def _abandoning_step(operation_id: str, reason: str, obstacle: str) -> NextStep:
 
 def _due_verbs(steps: Steps) -> list[str]:
     """Return the command names, such as `hsm remove`, of the steps that are due."""
-    return [step.command.verb for step in steps if step.due and isinstance(step.command, Command)]
+    return _verbs([step for step in steps if step.due])
+
+
+def _verbs(steps: Sequence[NextStep]) -> list[str]:
+    return [step.command.verb for step in steps if isinstance(step.command, Command)]
 
 
 def _with_key_checks(steps: Steps, finding: SyncFinding, situation: Situation) -> Steps:
@@ -364,7 +368,13 @@ class _MissingKeyAdvice:
             return _steps_without_host(self._finding, situation, self._step_elsewhere(), *self._second_copy())
         if any(hsm.extra_keys for hsm in self._counted_hsms) or not situation.can_list_keys:
             return hold, *self._listing_steps()
-        return hold, *(self._steps_for_key() if self._is_listed else self._steps_for_gap())
+        steps = self._steps_for_key() if self._is_listed else self._steps_for_gap()
+        is_waiting = any(step.due and step.action is StepAction.WAIT for step in steps)
+        needs_support = any(step.action is StepAction.EVIDENCE for step in steps)
+        if is_waiting and needs_support and _REMOVALS.isdisjoint(_verbs(steps)) and not hold.done:
+            # No repair is in sight that would set the hold, or that the hold would block.
+            return replace(hold, due=True), *(replace(step, due=False) for step in steps)
+        return hold, *steps
 
     def _steps_for_key(self) -> Steps:
         """Return the repair of an HSM that lacks a listed key, or else the step against what is known to stop it."""
