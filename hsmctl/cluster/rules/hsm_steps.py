@@ -118,8 +118,8 @@ def hsm_deletions(steps: Iterable[Step]) -> list[HsmDeletion]:
 
 
 def remaining_deletions(step: Step, plan: Plan) -> list[HsmDeletion]:
-    """Return the deletion of this step and those of later steps; empty for another kind of step."""
-    if step.action != ClusterAction.DELETE_HSM:
+    """Return the deletion of this step and those of later steps; empty unless it deletes a specific HSM."""
+    if not hsm_deletions([step]):
         return []
     deletions = hsm_deletions(plan.steps)
     return deletions[deletions.index(HsmDeletion.of(step.inputs)) :]

@@ -137,6 +137,7 @@ class KmsWorld(World):
             describe_route_tables=lambda **_: {"RouteTables": self.routes},
         )
         real = with_clients(lambda service, _: ec2 if service == "ec2" else self.client)
+        real.use = lambda kind: kind(real)
         connection.outside |= {kind: kind(real) for kind in (AwsStoreChanges, AwsKmsKeys, AwsStoreNetwork)}
         connection.key_stores = AwsKeyStores(lambda: real.aws)
         connection.outside[AwsClusterPlacement] = self.placement
