@@ -45,7 +45,8 @@ def test_the_next_start_cleans_up(account, step):
         return reply
 
     account.proxy.answer = kill_at_the_order
-    killed = account.run(steps=["ready" if step == "clean-up" else step], killed_after="" if operation else step)
+    steps = {"clean-up": ["ready"], "empty-restore": ["ready", step]}.get(step, [step])  # a backup needs the activation
+    killed = account.run(steps=steps, killed_after="" if operation else step)
     assert killed.code == -signal.SIGKILL
     assert killed.text.rpartition("\nstep ")[2].splitlines()[0].endswith("ready" if step == "clean-up" else step)
     assert account.step(step)["says"] == "it was interrupted"
