@@ -24,6 +24,12 @@ ORDERS = {
     "clean-up": ("DeleteHsm", 1),
 }
 """The request at which a step is killed, and which of its kind in the run that is."""
+STEPS_TO_REACH = {
+    "empty-restore": ["ready", "empty-restore"],
+    "restore-test": ["manifest", "restore-test"],
+    "clean-up": ["ready"],
+}
+"""What must run so that a step gets as far as its order, if that is more than it needs to begin."""
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +51,7 @@ def test_the_next_start_cleans_up(account, step):
         return reply
 
     account.proxy.answer = kill_at_the_order
-    steps = {"clean-up": ["ready"], "empty-restore": ["ready", step]}.get(step, [step])  # a backup needs the activation
+    steps = STEPS_TO_REACH.get(step, [step])
     killed = account.run(steps=steps, killed_after="" if operation else step)
     assert killed.code == -signal.SIGKILL
     assert killed.text.rpartition("\nstep ")[2].splitlines()[0].endswith("ready" if step == "clean-up" else step)
