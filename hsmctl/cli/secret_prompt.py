@@ -7,10 +7,14 @@ types.
 from __future__ import annotations
 
 import atexit
+import io
+import os
 import sys
 import termios
 import threading
 import warnings
+from contextlib import suppress
+from pathlib import Path
 
 from hsmctl.base.alarm import alarm_paused
 from hsmctl.base.errors import Denied, Interrupted, NothingTyped, UsageError
@@ -59,17 +63,25 @@ def ask_mfa_code(prompt: str) -> Secret:
     return Secret(typed)
 
 
-def _read_without_echo(prompt: str) -> str:
-    """Prompt and read one line without echo; return an empty text at the end of the input.
+class _AlsoOnTerminal(io.StringIO):
+    """Writes to a redirected standard error, where a script may await the prompt, and to the operator's terminal."""
 
-    If standard error is redirected, the prompt goes to the terminal itself, where the operator sees it.
-    """
+    def write(self, text: str) -> int:
+        with suppress(OSError):
+            Path(os.ttyname(sys.stdin.fileno())).write_text(text)
+        sys.stderr.write(text)
+        sys.stderr.flush()
+        return len(text)
+
+
+def _read_without_echo(prompt: str) -> str:
+    """Prompt and read one line without echo; return an empty text at the end of the input."""
     from getpass import getpass
 
     is_redirected = sys.stdin.isatty() and not sys.stderr.isatty()
     try:
         with alarm_paused(), LINE.hidden():
-            return getpass(f"{prompt}: ", None if is_redirected else sys.stderr)
+            return getpass(f"{prompt}: ", _AlsoOnTerminal() if is_redirected else sys.stderr)
     except EOFError:
         return ""
     except KeyboardInterrupt:

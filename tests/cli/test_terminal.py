@@ -97,3 +97,18 @@ def test_a_silent_command_shows_its_progress_and_erases_it_before_the_answer() -
             seen += part
     os.close(ours)
     assert re.search(r"● key list \(\d+ ?s\): 2 of 3 answered\r\r\x1b\[Kanswer\r\n$", seen.decode())
+
+
+def test_a_prompt_goes_to_a_redirected_standard_error_and_to_the_terminal() -> None:
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-c", "from hsmctl.cli.secret_prompt import ask; ask('PIN')"]
+    with subprocess.Popen(command, stdin=theirs, stderr=subprocess.PIPE, start_new_session=True) as child:
+        on_standard_error = child.stderr.read(5)
+        os.write(ours, b"typed\n")
+        on_terminal = os.read(ours, 5)
+        child.communicate()
+    os.close(theirs)
+    os.close(ours)
+    assert on_standard_error == b"PIN: "
+    assert on_terminal == b"PIN: "
+    assert child.returncode == 0
