@@ -121,7 +121,7 @@ def test_skipping_every_password_keeps_a_user_until_another_gets_one(path):
     assert context.password is None
     assert not any(context.checked_users)
 
-    set_up(("Which", ""), ("ops_cu", "skip"), ("billing", BILLING), ("Test", "y"))
+    set_up(("Which", ""), ("recorded", "skip"), ("ops_cu", "skip"), ("billing", BILLING), ("Test", "y"))
     assert read(path)["prod"].user == "billing"
 
 

@@ -179,7 +179,7 @@ def kept(cli: Cli, cluster_id: str) -> Shown:
     assert cli("get-resource-policy", *resource)["Policy"] == policy
     cli("delete-resource-policy", *resource)
     assert cli("delete-backup", *named)["Backup"]["BackupState"] == "PENDING_DELETION"
-    assert "(CloudHsmResourceNotFoundException)" in cli.refused("get-resource-policy", *resource)
+    assert cli("get-resource-policy", *resource)["Policy"] == "{}"
     assert cli("restore-backup", *named)["Backup"]["BackupState"] == "READY"
     return backup
 
