@@ -20,6 +20,8 @@ USERS_MAX = 1_024
 """The maximum number of users of an hsm2m.medium (user guide, limits)."""
 
 _METRIC_RETENTION = timedelta(hours=3)
+_LONGEST_PERIOD = 300
+"""In seconds; CloudWatch has values at least that often."""
 
 
 class MetricMirror:
@@ -59,6 +61,7 @@ class MetricMirror:
             minute = last_minute.replace(tzinfo=UTC).timestamp()
             measurements = [earlier for earlier in measurements if earlier.minute < minute]
             current = self._with_departed(self._sampler.measure_all(minute), minute)
+            measurements += _unobserved(self._last_idle_measurements, current)
             before_failure = self._before_failure(current)
             if not before_failure:
                 self._last_idle_measurements = current
@@ -101,6 +104,32 @@ class MetricMirror:
             for name, value in metric_values(measurement.counts).items()
             for dimensions in _dimension_sets(self._vpc.region, measurement.cluster_id, measurement.hsm_id)
         ]
+
+
+def _unobserved(earlier: Sequence[MinuteSample], current: Sequence[MinuteSample]) -> list[MinuteSample]:
+    """Repeat the earlier measurements for the time in which nobody asked.
+
+    Nothing is made up if an HSM was faulty before or after, because nobody knows when that began or ended.
+    """
+    if not (_are_equal(earlier) and _are_equal(current)):
+        return []
+    ends = {sample.hsm_id: int(sample.minute) for sample in current}
+    repeated = []
+    for sample in earlier:
+        end = ends.get(sample.hsm_id, 0)
+        start = max(int(sample.minute), end - int(_METRIC_RETENTION.total_seconds()))
+        repeated += [replace(sample, minute=minute) for minute in range(start + _LONGEST_PERIOD, end, _LONGEST_PERIOD)]
+    return repeated
+
+
+def _are_equal(samples: Sequence[MinuteSample]) -> bool:
+    """Return whether all HSMs answer, and those of each cluster have the same numbers of keys and users."""
+    numbers = set()
+    for sample in samples:
+        if sample.counts is None:
+            return False
+        numbers.add((sample.cluster_id, sample.counts["objects"], len(sample.counts["users"])))
+    return len(numbers) == len({sample.cluster_id for sample in samples})
 
 
 def metric_values(counts: Mapping[str, Any] | None) -> Mapping[str, float]:

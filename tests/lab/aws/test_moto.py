@@ -261,6 +261,28 @@ def test_a_failed_hsm_keeps_its_last_count(aws: EmulatedAws, minutes_ago) -> Non
         assert values(cloudwatch, "HsmKeysTokenOccupied", cluster_id, hsm_id) == [8.0]
 
 
+@pytest.mark.parametrize(("failed_when", "value_count"), [((), 4), ((12,), 2), ((0,), 2)])
+def test_a_healthy_idle_lab_has_values_every_five_minutes(aws: EmulatedAws, failed_when, value_count) -> None:
+    cloudwatch = aws.client("cloudwatch")
+    cluster_id = active(aws, aws.client())
+    hsm_id = cluster(aws.client(), cluster_id)["Hsms"][0]["HsmId"]
+    working_state = aws.processes.states[hsm_id]
+    now = datetime.now(UTC)
+    for minutes_ago in (12, 0):
+        aws.metric_time = now.timestamp() - minutes_ago * 60
+        aws.processes.states[hsm_id] = ProcessState.DEAD if minutes_ago in failed_when else working_state
+        answer = cloudwatch.get_metric_statistics(
+            Namespace="AWS/CloudHSM",
+            MetricName="HsmUnhealthy",
+            Dimensions=[{"Name": "ClusterId", "Value": cluster_id}, {"Name": "HsmId", "Value": hsm_id}],
+            StartTime=now - timedelta(minutes=30),
+            EndTime=now,
+            Period=60,
+            Statistics=["Maximum"],
+        )
+    assert len(answer["Datapoints"]) == value_count
+
+
 def test_the_last_counts_of_an_hsm_outlast_it(aws: EmulatedAws) -> None:
     cloudwatch = aws.client("cloudwatch")
     cluster_id = active(aws, aws.client())
