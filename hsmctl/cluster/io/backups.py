@@ -50,7 +50,7 @@ class AwsBackups(Service):
             self._client_for_changes.modify_backup_attributes(BackupId=backup_id, NeverExpires=for_ever)
 
     def policy(self, arn: str) -> str | None:
-        """Return the backup's resource policy as JSON; `{}` or None if it has none.
+        """Return the backup's resource policy as JSON; None if it has none.
 
         AWS answers `{}` for a backup that is not shared. An empty answer, the error "resource not found" and a refusal
         whose text says so are accepted too.
@@ -66,7 +66,7 @@ class AwsBackups(Service):
         except CloudHsmRefusal as refusal:
             if not _SAYS_NO_POLICY.search(refusal.why):
                 raise
-        return policy
+        return None if policy == "{}" else policy
 
     def share(self, arn: str, policy: str | None) -> None:
         """Set the backup's resource policy; None deletes it."""
