@@ -24,7 +24,7 @@ from hsmctl.net.rules.transit_gateway import choose_route as choose_transit_rout
 _GATEWAYS = (TargetKind.VPN_GATEWAY, TargetKind.TRANSIT_GATEWAY)
 
 
-class Tunnel(Enum):
+class TunnelVerdict(Enum):
     """Whether an appliance may have a tunnel to a packet's destination."""
 
     POSSIBLE = auto()
@@ -33,48 +33,48 @@ class Tunnel(Enum):
     RULED_OUT = auto()
 
 
-def judge_tunnel(path: PacketPath, vpc_id: str, route: Route) -> Tunnel:
+def judge_tunnel(path: PacketPath, vpc_id: str, route: Route) -> TunnelVerdict:
     """Return whether the appliance at which a route of this VPC ends may have a tunnel to the destination."""
     if path.destination.vpc_id:
         return _judge_tunnel_to_vpc(path, vpc_id, route)
     return _judge_tunnel_to_site(path, vpc_id, route)
 
 
-def _judge_tunnel_to_site(path: PacketPath, vpc_id: str, route: Route) -> Tunnel:
+def _judge_tunnel_to_site(path: PacketPath, vpc_id: str, route: Route) -> TunnelVerdict:
     """There is none if a gateway serves the site, or another table sends it to one, or would while its link is up."""
     own_tables = _own_tables(path.snapshot, route)
     tables = [table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id]
     other_tables = [table for table in tables if table not in own_tables]
     answers = {links.serves for links in path.possible_gateways().values()}
     if Serves.YES in answers or (any(table.propagating for table in tables) and answers != {Serves.NO}):
-        return Tunnel.RULED_OUT
+        return TunnelVerdict.RULED_OUT
     is_default = _is_default(route, path.destination.address)
     if any(_is_as_narrow(choice.cidr, route) for choice in _choices(path, other_tables, _GATEWAYS)):
-        return Tunnel.NEEDS_OWN_ROUTE if is_default else Tunnel.RULED_OUT
+        return TunnelVerdict.NEEDS_OWN_ROUTE if is_default else TunnelVerdict.RULED_OUT
     if is_default and Serves.UNKNOWN in answers:  # the appliance need not be in the HSM's VPC
-        return Tunnel.NEEDS_OWN_ROUTE
+        return TunnelVerdict.NEEDS_OWN_ROUTE
     gateway_ids = {choice.route.target for choice in _choices(path, own_tables, _GATEWAYS)}
     if is_default:
         gateway_ids |= set(_attached_gateway_ids(path, vpc_id))
     if any(_may_serve(path, vpc_id, gateway_id, route) for gateway_id in gateway_ids):
-        return Tunnel.NEEDS_OWN_ROUTE
-    return Tunnel.POSSIBLE
+        return TunnelVerdict.NEEDS_OWN_ROUTE
+    return TunnelVerdict.POSSIBLE
 
 
-def _judge_tunnel_to_vpc(path: PacketPath, vpc_id: str, route: Route) -> Tunnel:
+def _judge_tunnel_to_vpc(path: PacketPath, vpc_id: str, route: Route) -> TunnelVerdict:
     """A tunnel cannot be told from a broken path if AWS connects the two VPCs, or a route shows that it did."""
     subnet = path.destination.subnet
     if subnet is None or subnet.vpc_id == vpc_id or missing_route_target(path, vpc_id):
-        return Tunnel.RULED_OUT
+        return TunnelVerdict.RULED_OUT
     kinds = (TargetKind.PEERING, *_GATEWAYS)
     tables = [table for table in path.snapshot.tables.values() if table.vpc_id == vpc_id]
     if any(_choices(path, _own_tables(path.snapshot, route), kinds)):
-        return Tunnel.RULED_OUT
+        return TunnelVerdict.RULED_OUT
     if _is_default(route, path.destination.address):
-        return Tunnel.NEEDS_OWN_ROUTE
+        return TunnelVerdict.NEEDS_OWN_ROUTE
     if any(_is_as_narrow(choice.cidr, route) for choice in _choices(path, tables, kinds)):
-        return Tunnel.RULED_OUT
-    return Tunnel.POSSIBLE
+        return TunnelVerdict.RULED_OUT
+    return TunnelVerdict.POSSIBLE
 
 
 def tables_to_gateways(path: PacketPath, route: Route) -> set[str]:

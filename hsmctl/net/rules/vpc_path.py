@@ -64,7 +64,7 @@ from hsmctl.net.rules.served_ranges import Serves
 from hsmctl.net.rules.snapshot import Snapshot
 from hsmctl.net.rules.transit_path import enter_from_hidden_network, enter_from_site, enter_from_subnet
 from hsmctl.net.rules.tunnels import (
-    Tunnel,
+    TunnelVerdict,
     far_end_of_tunnel,
     has_lost_way_back,
     is_nat_instance,
@@ -369,11 +369,11 @@ def _follow_appliance(path: PacketPath, subnet: Subnet, route: Route) -> None:
     """Follow a route to an appliance, and note what is blocked only if the appliance has no tunnel."""
     tunnel = judge_tunnel(path, subnet.vpc_id, route)
     earlier_findings = set(path.findings)
-    if tunnel is not Tunnel.POSSIBLE and is_nat_instance(path, subnet.vpc_id, route):
+    if tunnel is not TunnelVerdict.POSSIBLE and is_nat_instance(path, subnet.vpc_id, route):
         _report_unsuitable_target(path, subnet, route)
     else:
-        _pass_appliance(path, subnet, route, may_have_tunnel=tunnel is Tunnel.POSSIBLE)
-    if tunnel is Tunnel.NEEDS_OWN_ROUTE:
+        _pass_appliance(path, subnet, route, may_have_tunnel=tunnel is TunnelVerdict.POSSIBLE)
+    if tunnel is TunnelVerdict.NEEDS_OWN_ROUTE:
         advice = tunnel_advice(path, route, tables_to_gateways(path, route))
         for finding in set(path.findings) - earlier_findings:
             if finding.blocks and route.target not in finding.evidence[:1]:  # the appliance's own faults stay
