@@ -10,7 +10,7 @@ CALLED_BY_NAME = re.compile(r"(_|_?on|action|watch|render|get_content)_")
 CALLED_BY_LIBRARIES = {
     *("_missing_", "handle_error", "log_message", "service_actions", "verify_request", "private_bytes_raw"),
     *("_fatal_error", "allow_focus", "can_replace", "discover", "get_default_screen", "has_expired"),
-    *("add_to_parser", "consume_value"),
+    *("add_to_parser", "check_action", "consume_value"),
 }
 
 
