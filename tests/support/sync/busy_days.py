@@ -23,6 +23,7 @@ from support.world import HSMS, NOW, ZONES, World, hsm, three_hsms
 
 from hsmctl.app.plans import with_guards
 from hsmctl.aws.metrics import Sample
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
@@ -211,6 +212,7 @@ class BusyDay:
             lacking[OLD_KEY.reference] = frozenset({loss.hsm_id})
         return lacking
 
+    @asking(Asking.CHECK)
     def checked(self, hours: int, *, every_key: bool) -> Counter[str]:
         """Check for so many hours, after one that fills CloudWatch. With `every_key` there is one crypto user."""
         service = self._service(every_key=every_key)

@@ -12,6 +12,7 @@ from support.host.memory_clients import MemoryCluster
 from support.sync.busy_days import CONTEXT, RATES, BusyDay, Timing, simulated
 from support.world import HSMS, NOW, World, three_hsms
 
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
@@ -52,6 +53,7 @@ def status(world):
     return [(problem["severity"], problem["cause"]) for problem in problems if problem["severity"] != "ok"]
 
 
+@asking(Asking.CHECK)
 def report_of(world):
     return world.hsmctl(CONTEXT).use(SyncChecks).check_cluster(three_hsms(), frozenset(EvidenceLevel))
 
