@@ -217,6 +217,7 @@ def repair_outcome(way, fault):
         return operator.exit_codes, len(scene.cloud.purchases), list(scene.cluster.former_hsms)
 
 
+@pytest.mark.sample(law=15, cases=["lacks_key"])
 @pytest.mark.parametrize("fault", [lacks_key, lacks_key_of_kms, is_dead, is_degraded, is_mute])
 def test_typed_passwords_lead_to_the_same_steps_and_exit_codes_as_stored_ones(fault):
     assert repair_outcome(typed, fault) == repair_outcome(stored, fault)
