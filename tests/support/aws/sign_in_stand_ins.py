@@ -20,7 +20,7 @@ PROXIED_HOST = "cloudhsm.example.invalid"
 
 
 class SignInServer(ThreadingHTTPServer):
-    """Answers AssumeRole, GetRoleCredentials, GetCallerIdentity and DescribeClusters, also through CONNECT."""
+    """Answers AssumeRole, GetRoleCredentials, GetCallerIdentity and lists (all empty), also through CONNECT."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
@@ -104,7 +104,7 @@ class _Handler(BaseHTTPRequestHandler):
         elif query.get("Action") == "GetCallerIdentity":
             self._result("GetCallerIdentity", f"<Account>{ACCOUNT}</Account><Arn>arn:aws:iam::{ACCOUNT}:user/a</Arn>")
         else:
-            self._send(200, json.dumps({"Clusters": [], "CustomKeyStores": []}))
+            self._send(200, json.dumps({"Clusters": [], "Backups": [], "CustomKeyStores": []}))
 
     def _assume_role(self, key: str, query: dict[str, str]) -> None:
         role = query["RoleArn"].rpartition("/")[2]
