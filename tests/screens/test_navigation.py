@@ -42,7 +42,10 @@ async def test_the_count_leads_to_a_sick_hsm_and_the_path_leads_back():
     async with opened(world) as stage:
         await stage.pilot.click(offset=(stage.text.index("1 problem"), 0))
         await stage.shows("attention")
-        await stage.sees(f"hsm replace {HSMS[2]} --repair", " f  Replace hsm-")
+        await stage.sees(f" f  Replace {HSMS[2]}")
+        await stage.misses("hsm replace")
+        await stage.press("Y")
+        assert f"hsm replace {HSMS[2]} --repair" in stage.app.clipboard
         burst(stage, "\r")
         await stage.sees(f"› {HSMS[2]}", "1 problem on this HSM", "Peers", "] scrolls down")
         await stage.press(*["right_square_bracket"] * 2)
