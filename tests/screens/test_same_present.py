@@ -10,6 +10,7 @@ from support.state.remembered import keep, said
 from support.world import HSMS, NOW, World, three_hsms
 
 from hsmctl.app import forms
+from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import Unreachable
 from hsmctl.base.secret import Source, SourceKind
 from hsmctl.base.settings import Context
@@ -140,7 +141,8 @@ async def test_a_check_that_passes_elsewhere_while_the_ui_is_open_counts():
         await stage.press("v")
         await stage.sees("NOT CHECKED")
         world.clock.sleep(1)
-        world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), default_levels(PROD), None, None)
+        with asking(Asking.CHECK):
+            world.hsmctl(PROD).use(SyncChecks).check_cluster(three_hsms(), default_levels(PROD), None, None)
         stage.app.look()
         await stage.sees("✓ HEALTHY", "✓ Key sync", "? hosts not checked")
         await stage.press("s")
