@@ -144,6 +144,13 @@ def test_a_total_outage_ends_with_the_next_connection(outage, check):
     assert critical(outage) == []
 
 
+def test_an_earlier_outage_does_not_hide_why_no_host_can_be_used_now(outage):
+    faults(outage, FIRST_HOST).add("silent")
+    faults(outage).add("silent")
+    lines = shown_in(run(outage, "status orders --host -o json"))
+    assert sorted(line.severity for line in lines if line.is_alarm) == ["critical", "unknown"]
+
+
 def test_a_total_outage_that_nothing_confirms_becomes_unknown(outage):
     outage.clock.sleep(25 * HOUR)
     assert not any("did not connect" in says for says in critical(outage))

@@ -187,10 +187,13 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     }
     explained_ids = {test(host).problem_id for host in blocked_hosts for test in (connection_test, every_hsm_test)}
     critical_hosts = {problem.client for problem in client_problems if problem.severity is StatusSeverity.CRITICAL}
+    explained_in_this_run = set(clients_with_problems)
     if outage := find_outage(facts, blocked_hosts | critical_hosts):
         client_problems.insert(0, outage_problem(outage, facts))
         clients_with_problems |= outage.failed_sources
         explained_ids |= outage.problem_ids
+        if not outage.stored:  # an earlier outage does not say why this run could use no host
+            explained_in_this_run |= outage.failed_sources
     stored_problems = [problem for problem in stored_problems if problem.discriminator not in explained_ids]
 
     parking = facts.parking
@@ -206,8 +209,8 @@ def _collect_findings(facts: Facts, oldest_backup: timedelta) -> Iterator[Proble
     for finding in _judge_source(
         facts.coverage, StatusTopic.KEYS, "keys", partial(judge_coverage, facts, stored_problems)
     ):
-        if finding.client not in clients_with_problems and not follows_from_hosts(
-            finding, facts, clients_with_problems
+        if finding.client not in explained_in_this_run and not follows_from_hosts(
+            finding, facts, explained_in_this_run
         ):
             yield finding
     yield from _judge_source(
