@@ -135,9 +135,18 @@ def remove_failed_hsm(world):
     world.plane.held[CLUSTER] = replace(cluster, hsms=tuple(hsm for hsm in cluster.hsms if hsm.hsm_id != HSMS[1]))
 
 
-def scrape_of_deleted_named_cluster():
-    world = world_with(delete_cluster)
+def scrape_of_deleted_named_cluster(*changes):
+    world = world_with(delete_cluster, *changes)
     return hsmctl(world, "metrics", "write", "-", context=replace(world.context, clusters=(CLUSTER,))).out
+
+
+def scrape_of_named_cluster_without_a_trace():
+    """AWS has neither the cluster nor a backup of it, as for a mistyped id."""
+
+    def forget_backups(world):
+        world.plane.backups = lambda *_: ()
+
+    return scrape_of_deleted_named_cluster(forget_backups)
 
 
 def panel_queries():
@@ -151,7 +160,7 @@ def panel_queries():
 
 ENDINGS = {
     "deleted": lambda: [scrape(delete_cluster)] * 9,
-    "deleted although the settings name it": lambda: [scrape_of_deleted_named_cluster()] * 9,
+    "named, but gone with its backups": lambda: [scrape_of_named_cluster_without_a_trace()] * 9,
     "target removed": lambda: [REMOVED] * 9,
     "target of a dead exporter removed": lambda: [DEAD] * 3 + [REMOVED] * 6,
     "region no longer collected": lambda: (
@@ -269,7 +278,7 @@ def probe_of(*changes):
     return re.sub(r"(?m)^hsmctl_region_collected.*\n", "", text) + f"hsmctl_probe_success{labels} {CLUSTER in text:d}\n"
 
 
-@pytest.mark.parametrize("gone", [lambda: probe_of(delete_cluster), scrape_of_deleted_named_cluster])
+@pytest.mark.parametrize("gone", [lambda: probe_of(delete_cluster), scrape_of_named_cluster_without_a_trace])
 def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_path, gone):
     seen = scrape(check_keys)
     failed = scrape(AWS_FAILS)
@@ -281,6 +290,23 @@ def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_pat
     assert names_of(results.samples[FIRING, 13], instance="deleted") == set()
     assert {sample.labels["instance"] for sample in results.samples[FIRING, 24]} == {"mistyped", "failing"}
     assert [sample.value for sample in results.samples[not_read, 24]] == [2]
+
+
+def test_a_deleted_cluster_pages_once_until_the_settings_no_longer_name_it(tmp_path):
+    named = scrape_of_deleted_named_cluster()
+    series = exporter([scrape(FAULTS["node-down"])] * 3 + [named] * 30 + [scrape(delete_cluster)] * 5)
+    not_read = panel_queries()["Not read", "A"]
+    critical = panel_queries()["Clusters critical", "A"]
+    paging = range(8, 33)
+    queries = [*((FIRING, minute) for minute in (*paging, 37)), (not_read, 32), (critical, 32)]
+    alert = "CloudHsmClusterState", 32
+    results = replay(tmp_path, series, queries, [alert])
+    firing = {tuple(sample.labels["alertname"] for sample in results.samples[FIRING, minute]) for minute in paging}
+    assert firing == {("CloudHsmClusterState",)}
+    assert "--from-backup" in results.pages[alert][0]["description"].partition(" Next: ")[2]
+    assert not any(sample.value for sample in results.samples[not_read, 32])
+    assert [sample.value for sample in results.samples[critical, 32]] == [1]
+    assert results.samples[FIRING, 37] == []
 
 
 @pytest.fixture(scope="module")
