@@ -14,7 +14,9 @@ def test_a_key_that_one_of_32_hsms_lacks_is_found():
     with own_lab("--hsms 32 --azs 4 --seed-keys 1"):
         hsms = data("hsm list")
         assert list(Counter(hsm["zone"] for hsm in hsms if hsm["state"] == "active").values()) == [8, 8, 8, 8]
-        assert data("net probe", "pairs[].answer") == ["open_tls_server"] * 32
+        probed = data("net probe", "pairs[].[client, hsm, answer]")
+        expected = [[client, hsm["hsm_id"], "open_tls_server"] for client in ("app1", "local") for hsm in hsms]
+        assert sorted(probed) == sorted(expected)
 
         faulty = hsms[17]["hsm_id"]
         hsmctl(f"lab fault inject key-missing --hsm {faulty} --key {KEY}")
