@@ -10,17 +10,23 @@ from dataclasses import replace
 import pytest
 from support.screens.late_answers import LateAnswers
 from support.screens.stage import NEVER, PATIENCE, opened, staged
-from support.world import CLUSTER, HSMS, World, aes, lab_context
+from support.world import CLUSTER, HSMS, World, aes, lab_context, three_hsms
 from support.world_faults import FAULTS, USER, allow_new_hsms, healthy
 from textual.events import Key
 from textual.keys import key_to_character
 
+from hsmctl.aws.cluster import HsmState
 from hsmctl.base.secret import Prompt, PromptKind, Secret
+from hsmctl.screens.state.facts.fleet_state import FleetState
+from hsmctl.screens.state.facts.sync_check import SyncCheck
+from hsmctl.screens.state.verdicts.cluster_problems import worst_hsms_first
 from hsmctl.screens.views.key import screen as key_screen
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
 from hsmctl.screens.widgets.password_window import PasswordWindow
 from hsmctl.screens.widgets.theme import COVER
 from hsmctl.screens.widgets.window import busy_workers
+from hsmctl.status.rules.problem import Problem, StatusSeverity, StatusTopic
+from hsmctl.status.status import StatusChecks, StatusOptions
 
 pytestmark = pytest.mark.extended
 
@@ -112,6 +118,30 @@ async def test_a_job_ends_the_same_with_late_answers_and_without_waiting(job, tm
     assert slowly[:2] == JOBS[job][2:]
     for seed in random.Random(job).sample(range(1, 1000), 2):
         assert await play(job, tmp_path / str(seed), seed) == slowly
+
+
+def hsm_order_during_a_check(cluster, waiting_for, *problems):
+    check = SyncCheck(running=True, waiting_for=frozenset(waiting_for))
+    (status,) = World().hsmctl().use(StatusChecks).read_statuses(StatusOptions())
+    fleet = FleetState("", "", clusters=(cluster,), checks={CLUSTER: check}, statuses={CLUSTER: status})
+    fleet = fleet._replace(problems={CLUSTER: problems})
+    return [hsm.hsm_id for hsm in worst_hsms_first(cluster, fleet)]
+
+
+@pytest.mark.parametrize("late_id", HSMS)
+def test_an_hsm_that_answers_a_check_late_keeps_its_row(late_id):
+    assert hsm_order_during_a_check(three_hsms(), {late_id}) == list(HSMS)
+
+
+def test_an_hsm_that_is_being_created_stays_first_during_a_check():
+    *others, last = three_hsms().hsms
+    cluster = replace(three_hsms(), hsms=(*others, replace(last, state=HsmState.CREATE_IN_PROGRESS)))
+    assert hsm_order_during_a_check(cluster, {HSMS[1]}) == [HSMS[2], HSMS[0], HSMS[1]]
+
+
+def test_an_hsm_with_a_pending_problem_stays_first_during_a_check():
+    problem = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.PENDING, brief="", says="", hsms=(HSMS[2],))
+    assert hsm_order_during_a_check(three_hsms(), {HSMS[1]}, problem) == [HSMS[2], HSMS[0], HSMS[1]]
 
 
 @asynccontextmanager

@@ -156,9 +156,19 @@ def _has_fewer_keys(hsm: Hsm, cluster: Cluster, fleet: FleetState) -> bool:
 
 
 def worst_hsms_first(cluster: Cluster, fleet: FleetState) -> list[Hsm]:
-    """Return the cluster's HSMs: those with problems first, then by zone."""
+    """Return the cluster's HSMs: those with problems first, then those that are changing, then by zone.
+
+    An HSM that a check is still waiting for keeps its place. Otherwise the order of the answers would decide on which
+    HSM a key acts.
+    """
     marks = hsm_marks(cluster, fleet)
-    return sorted(cluster.hsms, key=lambda hsm: (rank(marks[hsm.hsm_id]), hsm.zone, hsm.hsm_id))
+
+    def position(hsm: Hsm) -> tuple[int, bool, str, str]:
+        is_steady = hsm.state is HsmState.ACTIVE and not problems_of_hsm(cluster, hsm.hsm_id, fleet)
+        severity = min(rank(marks[hsm.hsm_id]), rank(Mark.PENDING))
+        return severity, is_steady, hsm.zone, hsm.hsm_id
+
+    return sorted(cluster.hsms, key=position)
 
 
 def replica_mark(name: str, check: SyncCheck) -> Mark:
