@@ -72,6 +72,7 @@ from hsmctl.cluster.safety_checks import SafetyChecks, Waivers
 from hsmctl.cluster.successors import Successors
 from hsmctl.cluster.zones import HsmZones
 from hsmctl.connection import Service
+from hsmctl.state.recall import do_keys_differ
 
 T = TypeVar("T")
 
@@ -403,7 +404,8 @@ class Hsms(Service):
         }
         if has_last_order_failed(results["cluster_id"], zone, self.connection.operations.current(), self.clock.now()):
             before[FOLLOWS_FAILURE] = "yes"
-        if self._is_held_for_keys(results["cluster_id"]):
+        keys_differ = do_keys_differ(self.connection.history, results["cluster_id"], self.clock.now())
+        if keys_differ or self._is_held_for_keys(results["cluster_id"]):
             before[HELD_FOR_KEYS] = "yes"
         return before
 

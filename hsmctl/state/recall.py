@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 from hsmctl.base.errors import Conflict, Unreachable
 from hsmctl.state.rules.earlier_releases import with_earlier_releases
 from hsmctl.state.rules.observation import RECENT, Memory
-from hsmctl.state.rules.open_problems import compact
+from hsmctl.state.rules.open_problems import compact, unclosed_problems
+from hsmctl.state.rules.past_check import NOT_IN_SYNC
 
 if TYPE_CHECKING:
     from hsmctl.state.io.history_file import History
@@ -54,3 +55,12 @@ def recall_if_readable(history: History, cluster_id: str, now: datetime) -> Memo
     except (Unreachable, Conflict) as error:
         _logger.info("earlier observations were not read: %s", error)
         return Memory()
+
+
+def do_keys_differ(history: History, cluster_id: str, now: datetime) -> bool:
+    """Return whether the cluster's stored history shows that its keys differ between HSMs."""
+    memory = recall_if_readable(history, cluster_id, now)
+    last_check = memory.last_check(now)
+    if last_check and last_check.verdict == NOT_IN_SYNC:
+        return True
+    return any(problem.finding.key and not problem.finding.is_new for problem in unclosed_problems(memory.observations))

@@ -24,7 +24,7 @@ REFUSED_ONCE = "AWS has refused the new HSM"
 FOLLOWS_FAILURE = "follows_failure"
 """What the order of an HSM records if the last one in its AZ has failed."""
 HELD_FOR_KEYS = "held_for_keys"
-"""What the order of an HSM records if the cluster is on hold because its keys differ."""
+"""What the order of an HSM records if the cluster's keys differ, or it is on hold for that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,9 @@ from hsmctl.base.marks import Mark
 from hsmctl.base.scale import Scale
 from hsmctl.token.rules.key import Identity
 
+NOT_IN_SYNC = "not in sync"
+"""The stored verdict of a check that has found a difference."""
+
 
 class Cell(Scale):
     """The state of one key on one replica, worst first. Each has its stored word and the mark that shows it."""

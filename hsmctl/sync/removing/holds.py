@@ -11,9 +11,7 @@ from hsmctl.base.command import Command
 from hsmctl.base.errors import AlreadyExists, NotFound, UsageError
 from hsmctl.change.storage import HOLD_SET, Hold, HoldsUnread
 from hsmctl.connection import Service
-from hsmctl.state.recall import recall_if_readable
-from hsmctl.state.rules.open_problems import unclosed_problems
-from hsmctl.sync.rules.verdict import SyncVerdict
+from hsmctl.state.recall import do_keys_differ
 
 
 class ClusterHolds(Service):
@@ -66,26 +64,13 @@ class ClusterHolds(Service):
         return Hold(cluster_id=cluster_id, reason=reason, set_at=self.clock.now(), set_by=getuser())
 
     def store(self, hold: Hold) -> None:
-        """Record and set the hold of a cluster that has none."""
-        for_keys = self._keys_differ(hold.cluster_id)
+        """Record and set the hold of a cluster that has none.
+
+        The release of a hold `for_keys` is suggested only after a check has passed.
+        """
+        for_keys = do_keys_differ(self.connection.history, hold.cluster_id, self.clock.now())
         self.journal.append(HOLD_SET, {"cluster": hold.cluster_id, "reason": hold.reason, "for_keys": for_keys})
         self.connection.holds.put(hold)
-
-    def _keys_differ(self, cluster_id: str) -> bool:
-        """Return whether the cluster's stored history shows that its keys differ between HSMs.
-
-        The result is journaled with a hold as `for_keys`, so that the release of such a hold is suggested only after a
-        check has passed.
-        """
-        now = self.clock.now()
-        cluster_history = recall_if_readable(self.connection.history, cluster_id, now)
-        last_check = cluster_history.last_check(now)
-        if last_check and last_check.verdict == SyncVerdict.NOT_IN_SYNC:
-            return True
-        return any(
-            problem.finding.key and not problem.finding.is_new
-            for problem in unclosed_problems(cluster_history.observations)
-        )
 
     def release(self, cluster_id: str, reason: str) -> Hold:
         """Release the hold on a cluster and return it.

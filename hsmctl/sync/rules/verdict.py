@@ -9,12 +9,13 @@ from __future__ import annotations
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.marks import Mark, Tone
 from hsmctl.base.scale import NagiosState, OpenScale
+from hsmctl.state.rules import past_check
 
 
 class SyncVerdict(OpenScale):
     """The verdict of a check, worst first. Scripts read these words."""
 
-    NOT_IN_SYNC = "not in sync", Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
+    NOT_IN_SYNC = past_check.NOT_IN_SYNC, Mark.BAD, NagiosState.CRITICAL, ExitCode.NO
     ATTRIBUTES_DIFFER = "attributes differ", Mark.ATTRIBUTES, NagiosState.WARNING, ExitCode.NO
     INCOMPLETE = "incomplete", Mark.UNREADABLE, NagiosState.WARNING, ExitCode.PARTIAL
     """No difference is known, but something could not be checked, or keys are still being copied."""

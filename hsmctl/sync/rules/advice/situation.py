@@ -78,7 +78,7 @@ class Purchase:
     added_for: str = ""
     """The failed HSM that the reason for `hsm add --allow-degraded` names, or with `is_for_keys` a neighbor."""
     is_for_keys: bool = False
-    """Whether it was added during a hold for differing keys."""
+    """Whether it was added while keys differed, or during a hold for that."""
     zone: str = ""
     enlarges: bool = False
     """Whether its operation deletes no HSM."""
