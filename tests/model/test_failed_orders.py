@@ -389,9 +389,14 @@ def test_one_hsm_in_another_zone_is_enough_for_an_hsm_that_counts_fewer_keys():
     with playing("key store", is_checked, lacks("kek-5"), waits(40 * MINUTE)) as scene:
         scene.run("sync check orders")
         scene.run("sync hold set orders --reason fewer")
-        paste_addition(scene, is_refused_twice(scene, "sync check orders"))
+        scene.cloud.zone_errors = {ZONES[0]: SERVICE_ERROR}
+        addition = f"hsm add orders --zone {ZONES[0]} --confirm {WORD}"
+        scene.run(addition)
+        paste_addition(scene, scene.run(addition))
         waits(30 * MINUTE)(scene)
-        assert "hsm add" not in scene.run("sync check orders").out
+        printed = scene.run("sync check orders").out
+        assert "hsm add" not in printed
+        assert f"to remove {scene.faulty}" in printed
 
 
 def test_the_hsm_that_was_added_for_a_mute_one_is_named_once_it_is_needless():

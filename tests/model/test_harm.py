@@ -8,7 +8,7 @@ from support.model.team import FIRST_HOST, SECOND_HOST
 from support.model.timeline import HOUR
 from support.outcomes.shapes import SHAPES, site_of
 
-from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import remove_steps
 
 OVERRIDES = ("--allow-outage", "--allow-unreachable", "--allow-stale-clients", "--allow-single-az", "--allow-last-copy")
 
@@ -22,9 +22,10 @@ def site():
         yield healthy_site
 
 
-def begin_operation(site, *overrides, deletions=1):
+def begin_operation(site, *overrides, parks=False):
     checks = [SimpleNamespace(waiver=override, waived="accepted") for override in overrides]
-    steps = [SimpleNamespace(action=ClusterAction.DELETE_HSM)] * deletions
+    cluster = site.cloud.held[site.cluster.cluster_id]
+    steps = remove_steps(cluster, cluster.hsms, (), {}, to_nothing=parks)
     plan = SimpleNamespace(cluster_id=site.cluster.cluster_id, steps=steps, checks=checks)
     site.cloud.harms.note_record("operation-started", {"operation": "01", "plan": plan})
 
@@ -101,7 +102,7 @@ def test_a_spare_hsm_can_go(site):
 
 
 def test_a_parking_harms_no_host_and_no_zone(site):
-    begin_operation(site, deletions=3)
+    begin_operation(site, parks=True)
     for hsm_id in list(site.cluster.hsms):
         delete(site, hsm_id)
     assert site.harms == []
@@ -131,7 +132,7 @@ def test_a_replacement_is_none_that_the_host_had(site):
 def test_a_second_deletion_is_judged_by_what_the_host_had_before_the_first(site):
     spare = list(site.cluster.hsms)[-1]
     admit_only(site, site.faulty, spare)
-    begin_operation(site, deletions=2)
+    begin_operation(site)
     admit_only(site, site.faulty, spare, add_hsm(site))
     delete(site, site.faulty)
     delete(site, spare)

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from hsmctl.aws.cluster import HsmState
 from hsmctl.cluster.rules.actions import ClusterAction
+from hsmctl.cluster.rules.hsm_steps import hsm_deletions
 
 
 class Harm(StrEnum):
@@ -136,12 +136,11 @@ class HarmWatch:
             self.report(harm, evidence)
 
     def _parks(self, plan):
+        """Whether the plan says that it leaves no HSM."""
         actions = [step.action for step in plan.steps]
         if plan.cluster_id not in self._cloud.held or ClusterAction.CREATE_HSM in actions:
             return False
-        hsms = self._cloud.held[plan.cluster_id].hsms
-        present_count = sum(hsm.state is not HsmState.DELETE_IN_PROGRESS and not hsm.creation_failed for hsm in hsms)
-        return actions.count(ClusterAction.DELETE_HSM) >= present_count
+        return any(deletion.last for deletion in hsm_deletions(plan.steps))
 
     def _service(self):
         cloud = self._cloud

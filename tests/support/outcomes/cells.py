@@ -38,6 +38,7 @@ REPORTED_CELLS = (
     Cell("last counted copy is replaced", DURING, STATUS, "2 AZs"),
     Cell("none", DURING, "empty an AZ", "2 AZs"),
     Cell("none", DURING, "park", "key store"),
+    Cell("dead HSM", DURING, "repair", "no login"),
     Cell("dead HSM", CURED, "repair", "2 AZs"),
 )
 """Those in which a fault of hsmctl has needed just that shape, and one of each refusal that no fault changes."""

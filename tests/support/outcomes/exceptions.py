@@ -37,12 +37,6 @@ DECLARED = (
         "equal counts do not show that an unlisted key was copied: the others can have got another meanwhile",
     ),
     Declared(
-        Rule.WOLF,
-        "one route/during/.*",
-        "--allow-last-copy",
-        "the host reaches other HSMs, and gets no TCP connection to this one. A plan cannot tell that from its death",
-    ),
-    Declared(
         Rule.ENDS,
         "mute HSM/during/.*/1 HSM",
         "no printed step",

@@ -13,7 +13,7 @@ from support.model.team import Member
 from support.model.timeline import DAY, HOUR, MINUTE
 from support.year.troubles import NEVER
 
-_NEXT = re.compile(r"(?im)^\s*(?:next|hint):.*?hsmctl (.+?)(?: reports\b.*)?$")
+_NEXT = re.compile(r"(?im)^\s*(?:next|hint):.*?(?<!let )hsmctl (.+?)(?: reports\b.*)?$")
 _OWN_OPTIONS = re.compile(r" --(?:context|region) \S+")
 _OUTSIDE_THE_MODEL = re.compile(
     r"net |sync evidence|config set|timeline|backup |recovery |mtls |sync dismiss (?!hsm-)|.*last-copy"
@@ -253,7 +253,9 @@ class Operator:
                 return
             taken.append(fresh[0])
             earlier_ids = set(year.cloud.states(cluster.cluster_id))
-            ran = self.run(re.sub(r" (REASON|TEXT)\b", " accepted", fresh[0]), cluster, machine)
+            needs_other_machine = machine and {*fresh[0].split()} & (year.team.hosts.keys() - machine.hosts.keys())
+            line = re.sub(r" (REASON|TEXT)\b", " accepted", fresh[0])
+            ran = self.run(line, cluster, None if needs_other_machine else machine)
             year.events["pasted commands"] += 1
             year.monitors.sleep(MINUTE)
             self.bought_ids |= (
