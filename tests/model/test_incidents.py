@@ -232,10 +232,10 @@ def test_a_check_does_not_restart_the_repair_while_the_replacement_has_no_counts
         scene.run("sync check orders")
         scene.run("sync hold set orders --reason kek-1")
         scene.run("hsm add orders --zone eu-central-1a")
-        advised_by_status = next_commands(scene, "status orders")
-        assert f"hsm replace {first} --repair" in advised_by_status[0]
-        assert next_commands(scene, "sync check orders") == advised_by_status
-        assert next_commands(scene, "status orders") == advised_by_status
+        assert f"Finish replacing {first}" in scene.run("status orders").out
+        advised_by_check = next_commands(scene, "sync check orders")
+        assert advised_by_check[0].endswith("--via each-hsm")
+        assert next_commands(scene, "status orders") == advised_by_check
 
 
 def test_counts_that_differ_only_during_a_replacement_stop_it_and_no_second_hsm_is_advised(scene):

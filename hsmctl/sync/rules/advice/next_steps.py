@@ -342,11 +342,7 @@ class _MissingKeyAdvice:
         self._is_listed = finding.kind is EvidenceKind.KEY
         self._since = finding.since or situation.now
         present_ids = {hsm.hsm_id for hsm in situation.cluster.hsms}
-        first_ids = {*situation.with_successors(finding.first_hsms)}
-        named_ids = finding.hsms
-        if not named_ids and first_ids and present_ids - first_ids:  # a new HSM has no counts yet; the repair goes on
-            named_ids = finding.named_before
-        self._faulty_ids = tuple(hsm_id for hsm_id in named_ids if hsm_id in present_ids)
+        self._faulty_ids = tuple(hsm_id for hsm_id in finding.hsms if hsm_id in present_ids)
         self._remaining_hsms = situation.remaining_hsms(self._faulty_ids)
         self._key_problems = [
             problem
@@ -355,6 +351,7 @@ class _MissingKeyAdvice:
         ]
         self._added_ids = situation.added_for_repair(self._faulty_ids)
         self._purchases = list(filter(self._was_bought_for_problem, situation.purchases))
+        first_ids = {*situation.with_successors(finding.first_hsms)}
         self._original_ids = first_ids or present_ids - {purchase.hsm_id for purchase in self._purchases}
         self._original_ids -= self._added_ids
         self._joined_ids = present_ids - self._original_ids
