@@ -25,11 +25,13 @@ ORDERS = {
 }
 """The request at which a step is killed, and which of its kind in the run that is."""
 STEPS_TO_REACH = {
+    "key-counts": ["new-key", "key-counts"],
+    "doctor": ["ready", "doctor"],
     "empty-restore": ["ready", "empty-restore"],
     "restore-test": ["manifest", "restore-test"],
     "clean-up": ["ready"],
 }
-"""What must run so that a step gets as far as its order, if that is more than it needs to begin."""
+"""What must run so that a step gets as far as its order or its end, if that is more than it needs to begin."""
 
 
 @pytest.fixture(scope="module")
