@@ -39,6 +39,8 @@ pytestmark = pytest.mark.extended
 
 NOT_NEEDED = {
     r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",
+    r"\| AwsClusterPlacement\.public_subnets.*silently": "it only adds a warning; a key store checks that itself",
+    r"^cluster up .*plane\.backups\(\) #1: .*silently": "it only names a backup; hosts are guarded without it",
     r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",
     r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
         "no network can be read in the ordinary world, and the plan says so"
@@ -107,6 +109,7 @@ OTHER_READERS = (
     "screens/state/content/journal_page.py",
     "screens/views/backups.py",
     "hsmctl/cluster/parked.py",
+    "hsmctl/cluster/zones.py",
     "hsmctl/status/unfinished.py",
     # No scene comes to them. They read no inputs of steps.
     "hsmctl/password/rotation.py: operations =",

@@ -91,6 +91,7 @@ class Requests:
                 adapter.connection = SimpleNamespace(
                     aws=_Watched(adapter.connection.aws, self, "aws"), account=connection.account
                 )
+                adapter.connection.use = lambda other, watched=adapter.connection: other(watched)
             elif kind.__name__ not in _ON_THIS_MACHINE:
                 connection.outside[kind] = _Watched(adapter, self, kind.__name__)
 
