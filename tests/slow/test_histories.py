@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 from support.model.faulty_hsm import is_dead
+from support.model.harm import Harm
 from support.model.last_copies import (
     PAUSE,
     UNLISTED_KEYS,
@@ -73,6 +74,7 @@ def outcome(setting, history):
     labels = iter(LABELS[setting])
     events = [FAILURES[name][0] if name in FAILURES else EVENTS[name](next(labels)) for name in history]
     with playing(setting, is_checked, *(step for event in events for step in (PAUSE, event))) as scene:
+        scene.cloud.harms.exempt.add(Harm.LAST_COPY)  # these are counted here
         is_at_risk = bool(scene.cluster.last_copies(scene.faulty))
         ran = scene.run(f"{scene.repair_line} --confirm 4d5e6f")
         is_deleted = scene.faulty not in scene.cluster.hsms
