@@ -48,15 +48,15 @@ class DeletedBackups(Service):
         """
         with suppress(HsmctlError):
             listed = [cluster for cluster in self.account.describe_clusters() if cluster.cluster_id != besides]
-            found = [
+            candidates = [
                 (backup, cluster)
                 for cluster in self.use(DeletedClusters).named(names, listed)
                 if cluster.cluster_id != besides and not cluster.is_temporary
                 for backup in self.account.backups(cluster.cluster_id)
                 if backup.state is not BackupState.DELETED
             ]
-            if found:
-                backup, cluster = max(found, key=lambda pair: str(pair[0].created))
+            if candidates:
+                backup, cluster = max(candidates, key=lambda pair: str(pair[0].created))
                 return DeletedBackup(cluster=cluster, backup=backup, restore=self._restore_command(cluster, backup))
         return None
 

@@ -157,7 +157,7 @@ class CertificateRenewal(Service):
             why = f"Java and jarsigner need its new issuer {issuer}, which is neither stored nor in the file"
             raise _refusal(old, why, "add the issuer's certificate to the file, and give --chain")
         breaks = continuity.replacement_breaks(old_certificate, new_certificate)
-        return [found for found in breaks if not (is_way_back and found.kind is BreakKind.END)]
+        return [fault for fault in breaks if not (is_way_back and fault.kind is BreakKind.END)]
 
     def save(self, old_chain: Sequence[Key]) -> Path:
         """Write a certificate and its issuers to a file in the state folder; raise Unreachable if that fails."""

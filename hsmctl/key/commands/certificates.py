@@ -360,9 +360,9 @@ def _renew(
         way_back = renewal_command(name_for_renewal(renewal.key), str(service.save(old_chain)), options)
         session.out.say(f"saved the old certificate {old_chain[0].title}; to go back: " + way_back)
         # CAs often change a subject or shorten a lifetime, which is no reason to go back.
-        ordinary = [found for found in breaks if found.kind in (BreakKind.SUBJECT, BreakKind.END)]
-        warnings += (found.says for found in ordinary)
-        warnings += with_way_back([found.says for found in breaks if found not in ordinary], way_back)
+        ordinary = [fault for fault in breaks if fault.kind in (BreakKind.SUBJECT, BreakKind.END)]
+        warnings += (fault.says for fault in ordinary)
+        warnings += with_way_back([fault.says for fault in breaks if fault not in ordinary], way_back)
     try:
         (stored, *issuers), later_warnings, notes = service.run(renewal, chain=chain, seconds=choice.seconds)
     except KeyboardInterrupt:

@@ -135,7 +135,7 @@ def _ending_step(operation_id: str, situation: Situation) -> NextStep:
 
     A repair is always resumed, because it ends by itself if it is refused.
     """
-    operation = next((each for each in situation.actions.operations if each.operation_id == operation_id), None)
+    operation = next((past for past in situation.actions.operations if past.operation_id == operation_id), None)
     if operation and not repaired_hsm(operation.plan):
         leaving_ids = {deletion.hsm for deletion in hsm_deletions(record.step for record in operation.left)}
         kept_ids = [hsm.hsm_id for hsm in situation.failed_hsms if hsm.hsm_id not in leaving_ids]
