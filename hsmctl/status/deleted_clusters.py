@@ -1,7 +1,8 @@
 """Finds the deleted clusters that a command or the settings still name.
 
 AWS lists a deleted cluster only for a while. After that its backups show that it has existed, and this machine may
-remember its name, subnets and retention.
+remember its name, subnets and retention. Once a deletion was reported, this machine remembers that too, so that the
+alarm does not end when the last backup goes.
 """
 
 from __future__ import annotations
@@ -17,11 +18,18 @@ from hsmctl.base.time_limit import deadline_for_extras
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.cluster.rules.safety_checks import has_keys
 from hsmctl.connection import Service
-from hsmctl.state.rules.roster import ClusterOutline
+from hsmctl.state.rules.roster import ClusterOutline, Roster
 
 
 class DeletedClusters(Service):
     """It sends no request while AWS lists an activated cluster for every name."""
+
+    def report(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
+        """Return what `named` does, and remember it for as long as it is asked for."""
+        deleted = self.named(names, listed)
+        if deleted:
+            self.connection.rosters.add(deleted, self.clock.now(), deleted_in=self.account.caller().account)
+        return deleted
 
     def named(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
         """Return the newest deleted cluster for each name or id that no existing cluster has; one with backups wins.
@@ -37,7 +45,7 @@ class DeletedClusters(Service):
             with_backups = _with_name(name, self._of_backups(listed))
             backed_up_ids = {cluster.cluster_id for cluster in with_backups}
             restorable = [cluster for cluster in matches if cluster.cluster_id in backed_up_ids] or with_backups
-            if candidates := restorable or matches:
+            if candidates := restorable or matches or _with_name(name, self._reported_earlier()):
                 newest = max(candidates, key=lambda cluster: str(cluster.created))
                 deleted[newest.cluster_id] = newest
         return list(deleted.values())
@@ -59,23 +67,31 @@ class DeletedClusters(Service):
         """
         existing_ids = {cluster.cluster_id for cluster in listed if not cluster.state.is_deleted}
         with suppress(HsmctlError):  # the name then matches nothing, and the other clusters are still checked
-            remembered = self.connection.rosters.outlines(self.plane.region)
+            rosters = self.connection.rosters.of_region(self.plane.region)
             backups = self._read_backups()
-            names = [(cluster_id, "") for cluster_id in remembered]
+            names = [(cluster_id, "") for cluster_id in rosters]
             if backups is not None:
                 names = [(backup.cluster_id, backup.tags.get("Name", "")) for backup in backups]
             for cluster_id, name in names:
                 if cluster_id in existing_ids:
                     continue
-                outline = remembered.get(cluster_id) or ClusterOutline(name=name)
-                yield Cluster(
-                    cluster_id=cluster_id,
-                    state=ClusterState.DELETED,
-                    region=self.plane.region,
-                    tags={"Name": outline.name},
-                    subnets=outline.subnets,
-                    backup_retention_days=outline.retention_days,
-                )
+                outline = rosters.get(cluster_id, Roster()).outline or ClusterOutline(name=name)
+                yield self._stand_in(cluster_id, outline)
+
+    def _reported_earlier(self) -> Iterator[Cluster]:
+        for cluster_id, roster in self.connection.rosters.of_region(self.plane.region).items():
+            if roster.outline and roster.deleted_in and roster.deleted_in == self.account.caller().account:
+                yield self._stand_in(cluster_id, roster.outline)
+
+    def _stand_in(self, cluster_id: str, outline: ClusterOutline) -> Cluster:
+        return Cluster(
+            cluster_id=cluster_id,
+            state=ClusterState.DELETED,
+            region=self.plane.region,
+            tags={"Name": outline.name},
+            subnets=outline.subnets,
+            backup_retention_days=outline.retention_days,
+        )
 
     def _read_backups(self) -> list[Backup] | None:
         """Return the backups that were taken in this region, newest first; None if they cannot be read."""

@@ -16,7 +16,7 @@ from hsmctl.base.evidence import value_or
 from hsmctl.status.problem_log import ProblemLog, ProblemLogs
 from hsmctl.status.rules.metrics import MetricFamily, MetricsCollection, RegionMetrics, families, finding_families
 from hsmctl.status.rules.problem_words import UNNAMED_CONTEXT, ExporterHome
-from hsmctl.status.status import MissingClusters, RegionReader, RegionStatus, read_regions
+from hsmctl.status.status import RegionReader, RegionStatus, read_regions
 
 
 def context_label(context_name: str) -> str:
@@ -103,14 +103,7 @@ class MetricsCollector:
             labels=labels,
             statuses=value_or(result.outcome, ()),
             read=result.error is None,
-            is_collected=result.error is None or _are_named_clusters_gone(result),
+            is_collected=result.error is None,
             unfinished=result.unfinished,
             home=self.home,
         )
-
-
-def _are_named_clusters_gone(result: RegionStatus) -> bool:
-    """Return whether a region has failed only because AWS has none of the clusters that the settings name."""
-    error = result.error
-    named_ids = result.region.expected_ids
-    return isinstance(error, MissingClusters) and bool(named_ids) and error.cluster_ids.issuperset(named_ids)

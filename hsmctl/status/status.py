@@ -337,14 +337,14 @@ class StatusChecks(Service):
         clusters = self.watched(self._read_clusters(cluster_ids), options)
         missing_ids = set(cluster_ids) - {cluster.cluster_id for cluster in clusters}
         if missing_ids and (names or not options.skips_missing):
-            raise MissingClusters(missing_ids, [self.plane.region])
+            raise _missing_clusters_error(missing_ids, [self.plane.region])
         return clusters
 
     def watched(self, listed: list[Cluster], options: StatusOptions) -> list[Cluster]:
         """Return the existing clusters, and the deleted ones that are to be reported."""
         if not options.reports_deleted:
             return listed if options.ids else existing_clusters(listed)
-        deleted = self.use(DeletedClusters).named(self._watched_names(options), listed)
+        deleted = self.use(DeletedClusters).report(self._watched_names(options), listed)
         return list({cluster.cluster_id: cluster for cluster in (*existing_clusters(listed), *deleted)}.values())
 
     def _watched_names(self, options: StatusOptions) -> Sequence[str]:
@@ -455,13 +455,9 @@ class StatusChecks(Service):
             raise Unreachable(str(path), error.strerror or str(error), Command("config check", cluster=None)) from error
 
 
-class MissingClusters(Conflict):
-    """AWS has answered, and none of the regions has these clusters."""
-
-    def __init__(self, cluster_ids: set[str], regions: Sequence[str]) -> None:
-        what = f"{', '.join(sorted(cluster_ids))} not found"
-        super().__init__(what, f"not in {list_names(regions)}", Command("cluster list", cluster=None))
-        self.cluster_ids = cluster_ids
+def _missing_clusters_error(cluster_ids: set[str], regions: Sequence[str]) -> Conflict:
+    what = f"{', '.join(sorted(cluster_ids))} not found"
+    return Conflict(what, f"not in {list_names(regions)}", Command("cluster list", cluster=None))
 
 
 def _with_hint(outcome: Outcome[Any], options: StatusOptions) -> Outcome[Any]:
@@ -575,7 +571,7 @@ def _with_missing_clusters(result: RegionStatus, results: Sequence[RegionStatus]
     missing_ids = {*result.region.expected_ids} - found_ids
     if not missing_ids or result is not of_context[0] or any(other.error for other in of_context):
         return result
-    error = MissingClusters(missing_ids, [other.region.name for other in of_context])
+    error = _missing_clusters_error(missing_ids, [other.region.name for other in of_context])
     if not found_ids:
         return replace(result, outcome=Failed(error))
     return replace(result, unfinished=(*result.unfinished, unread_work("the setting clusters", error)))

@@ -152,7 +152,8 @@ def test_the_roster_knows_the_hsm_that_aws_has_replaced(stored: Player) -> None:
 
 @pytest.mark.parametrize("stored", stored_since("0.10.0"), indirect=True, ids=lambda path: path.name)
 def test_the_outline_of_a_cluster_has_what_its_restore_needs(stored: Player) -> None:
-    (outline,) = RosterFiles(stored.folder / "owners" / "monitor" / "rosters").outlines("us-east-1").values()
+    (roster,) = RosterFiles(stored.folder / "owners" / "monitor" / "rosters").of_region("us-east-1").values()
+    outline = roster.outline
     assert outline.name == "lab"
     assert sorted(outline.subnets) == ["us-east-1a", "us-east-1b"]
     assert outline.retention_days == 90

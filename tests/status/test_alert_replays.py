@@ -141,7 +141,7 @@ def scrape_of_deleted_named_cluster(*changes):
 
 
 def scrape_of_named_cluster_without_a_trace():
-    """AWS has neither the cluster nor a backup of it, as for a mistyped id."""
+    """AWS has neither the cluster nor a backup of it, and the exporter has no memory of it, as for a mistyped id."""
 
     def forget_backups(world):
         world.plane.backups = lambda *_: ()
@@ -160,7 +160,6 @@ def panel_queries():
 
 ENDINGS = {
     "deleted": lambda: [scrape(delete_cluster)] * 9,
-    "named, but gone with its backups": lambda: [scrape_of_named_cluster_without_a_trace()] * 9,
     "target removed": lambda: [REMOVED] * 9,
     "target of a dead exporter removed": lambda: [DEAD] * 3 + [REMOVED] * 6,
     "region no longer collected": lambda: (
@@ -278,12 +277,18 @@ def probe_of(*changes):
     return re.sub(r"(?m)^hsmctl_region_collected.*\n", "", text) + f"hsmctl_probe_success{labels} {CLUSTER in text:d}\n"
 
 
-@pytest.mark.parametrize("gone", [lambda: probe_of(delete_cluster), scrape_of_named_cluster_without_a_trace])
-def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_path, gone):
+def test_a_named_cluster_without_a_trace_pages_as_unread(tmp_path):
+    series = exporter([scrape(check_keys), *[scrape_of_named_cluster_without_a_trace()] * 24])
+    results = replay(tmp_path, series, [(FIRING, 24)])
+    assert names_of(results.samples[FIRING, 24]) == {"HsmctlNotRead"}
+
+
+def test_a_deleted_cluster_is_not_unread_unlike_one_that_was_never_found(tmp_path):
+    gone = probe_of(delete_cluster)
     seen = scrape(check_keys)
     failed = scrape(AWS_FAILS)
-    series = exporter([seen, *[failed] * 12, *[gone()] * 12], "deleted") | exporter([gone()] * 25, "mistyped")
-    series |= exporter([seen, gone(), *[failed] * 23], "failing")
+    series = exporter([seen, *[failed] * 12, *[gone] * 12], "deleted") | exporter([gone] * 25, "mistyped")
+    series |= exporter([seen, gone, *[failed] * 23], "failing")
     not_read = panel_queries()["Not read", "A"]
     results = replay(tmp_path, series, [(FIRING, 12), (FIRING, 13), (FIRING, 24), (not_read, 24)])
     assert "HsmctlNotRead" in names_of(results.samples[FIRING, 12], instance="deleted")

@@ -11,6 +11,7 @@ from support.world import CLUSTER, NOW, World, aws_context
 from hsmctl.aws.cluster import DRILL_TAG, Backup, BackupState, ClusterState
 from hsmctl.base.errors import Denied, Unreachable
 from hsmctl.base.settings.entries import ClusterEntry
+from hsmctl.state.rules.roster import RETENTION
 from hsmctl.status.batch_reader import BatchReader
 from hsmctl.status.status import StatusOptions
 
@@ -302,6 +303,66 @@ def test_a_failed_search_for_backups_ends_no_alarm(reader):
     no_longer_listed(reader)
     reader.world.plane.backups = throttle
     assert "the cluster is deleted" in metrics(reader)
+
+
+def without_a_trace(reader):
+    reader.world.plane.held.clear()
+    reader.world.plane.backup_list = ()
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("setting", [*SETTINGS, f"clusters {CLUSTER}"])
+def test_the_alarm_outlasts_the_last_backup(reader, end, setting):
+    reader.type(f"hsmctl config set {setting}")
+    end(reader)
+    metrics(reader)
+    without_a_trace(reader)
+    (problem,) = problems_in(metrics(reader))
+    assert 'level="critical"' in problem
+    assert "no usable backup" in problem
+    assert CLUSTER in reader.type("hsmctl metrics targets")
+
+
+@pytest.fixture
+def reported(reader):
+    """A reader whose monitor has reported the deletion, of which AWS has no trace left."""
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    deleted(reader)
+    metrics(reader)
+    without_a_trace(reader)
+    return reader
+
+
+def test_the_alarm_outlasts_the_retention_of_rosters(reported):
+    sales = replace(World().plane.held[CLUSTER], cluster_id=OTHER, hsms=(), tags={"Name": "sales"})
+    reported.world.plane.held[OTHER] = sales
+    for _ in range(3):
+        reported.world.clock.sleep(RETENTION.total_seconds() * 0.6)
+        assert "the cluster is deleted" in metrics(reported)
+
+
+def test_the_alarm_without_a_backup_ends_with_the_printed_command(reported):
+    reported.type(re.search("hsmctl config unset .*", reported.type("hsmctl status", 1))[0])
+    assert problems_in(metrics(reported)) == []
+
+
+def test_a_new_cluster_ends_the_alarm_without_a_backup(reported):
+    reported.world.plane.held[OTHER] = replace(World().plane.held[CLUSTER], cluster_id=OTHER, tags={"Name": "orders"})
+    assert CLUSTER not in metrics(reported)
+
+
+def test_a_deletion_in_another_account_raises_no_alarm(reported):
+    reported.world.aws.account = "210987654321"
+    reported.type("hsmctl config set account_id 210987654321")
+    assert problems_in(metrics(reported)) == []
+
+
+def test_a_cluster_that_was_only_seen_does_not_count_as_deleted(reader):
+    """It may be one of another account."""
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    metrics(reader)
+    without_a_trace(reader)
+    assert problems_in(metrics(reader)) == []
 
 
 @pytest.mark.parametrize("setting", [*SETTINGS, f"clusters {CLUSTER}"])

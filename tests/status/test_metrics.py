@@ -30,7 +30,7 @@ from hsmctl.status.rules.metrics import (
 )
 from hsmctl.status.rules.problem import Measurement, PathFault, Problem, StatusSeverity, StatusTopic
 from hsmctl.status.rules.status import ClusterStatus, cluster_status
-from hsmctl.status.status import MissingClusters, RegionReader
+from hsmctl.status.status import RegionReader
 
 Series = Mapping[str, Sequence[tuple[Mapping[str, str], float]]]
 PROBLEM = Problem(topic=StatusTopic.KEYS, severity=StatusSeverity.CRITICAL, brief="", says="")
@@ -181,21 +181,9 @@ def test_a_region_is_shared_with_a_file_that_has_its_own_label():
     assert labelled.samples == (({"region": "eu", "file": "a.prom"}, 1),)
 
 
-@pytest.mark.parametrize(
-    ("error", "is_collected"),
-    [
-        (MissingClusters({CLUSTER}, ["eu-central-1"]), 1),
-        (MissingClusters({"cluster-other000000"}, ["eu-central-1"]), 0),
-        (Conflict(f"{CLUSTER} cannot be described"), 0),
-    ],
-    ids=["gone", "another is gone", "only named"],
-)
-def test_a_failed_region_was_collected_only_if_its_named_clusters_are_gone(error, is_collected):
-    def fail():
-        raise error
-
-    region = RegionReader("", "eu-central-1", fail, expected_ids=(CLUSTER,))
+def test_a_region_without_the_clusters_that_the_settings_name_is_not_collected():
+    region = RegionReader("", "eu-central-1", tuple, expected_ids=(CLUSTER,))
     collector = MetricsCollector(clock=FakeClock(), regions=(region,), environment="aws", seconds=60)
     collector.collect()
     ((_, value),) = told(collector.families())["hsmctl_region_collected"].samples
-    assert value == is_collected
+    assert value == 0

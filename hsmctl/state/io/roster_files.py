@@ -17,7 +17,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.base.json_encoding import json_value
 from hsmctl.base.private_files import write_private
 from hsmctl.base.typed_json import read_as
-from hsmctl.state.rules.roster import RETENTION, ClusterOutline, Roster
+from hsmctl.state.rules.roster import RETENTION, Roster
 
 _REWRITTEN_AFTER = timedelta(minutes=1)
 """A reading of the same HSMs within this time is not written, because a wait reads every few seconds."""
@@ -36,34 +36,36 @@ class RosterFiles:
         """Return the roster of a cluster that was added."""
         if cluster.cluster_id in self._rosters:
             return self._rosters[cluster.cluster_id]
-        return self._read(cluster.region).get(cluster.cluster_id, Roster())
+        return self.of_region(cluster.region).get(cluster.cluster_id, Roster())
 
-    def outlines(self, region: str) -> Mapping[str, ClusterOutline | None]:
+    def of_region(self, region: str) -> Mapping[str, Roster]:
         """Return by id what is remembered of a region's clusters, also of deleted ones."""
-        return {cluster_id: roster.outline for cluster_id, roster in self._read(region).items()}
-
-    def add(self, clusters: Sequence[Cluster], now: datetime) -> None:
-        """Add a reading of clusters of one region."""
-        if not clusters:
-            return
-        region = clusters[0].region
-        with _ONE_WRITER:
-            stored = self._read(region)
-            is_due = False
-            for cluster in clusters:
-                before = stored.get(cluster.cluster_id, Roster())
-                roster = before.merged(self._rosters.get(cluster.cluster_id, before)).after(cluster, now)
-                self._rosters[cluster.cluster_id] = roster
-                is_due |= len(roster.hsms) != len(before.hsms) or not _was_read_within(before, now, _REWRITTEN_AFTER)
-                is_due |= roster.outline != before.outline
-            if is_due:
-                self._write(region, {**stored, **{each.cluster_id: self.of(each) for each in clusters}}, now)
-
-    def _read(self, region: str) -> Mapping[str, Roster]:
         try:
             return read_as(dict[str, Roster], json.loads(self._path(region).read_bytes()))
         except (OSError, ValueError):
             return {}
+
+    def add(self, clusters: Sequence[Cluster], now: datetime, *, deleted_in: str = "") -> None:
+        """Add a reading of clusters of one region.
+
+        Args:
+            deleted_in: Their account, if they are reported as deleted.
+        """
+        if not clusters:
+            return
+        region = clusters[0].region
+        with _ONE_WRITER:
+            stored = self.of_region(region)
+            is_due = False
+            for cluster in clusters:
+                before = stored.get(cluster.cluster_id, Roster())
+                roster = before.merged(self._rosters.get(cluster.cluster_id, before)).after(cluster, now)
+                roster = roster.merged(Roster(deleted_in=deleted_in))
+                self._rosters[cluster.cluster_id] = roster
+                is_due |= len(roster.hsms) != len(before.hsms) or not _was_read_within(before, now, _REWRITTEN_AFTER)
+                is_due |= roster.outline != before.outline or roster.deleted_in != before.deleted_in
+            if is_due:
+                self._write(region, {**stored, **{each.cluster_id: self.of(each) for each in clusters}}, now)
 
     def _write(self, region: str, rosters: Mapping[str, Roster], now: datetime) -> None:
         kept = {

@@ -64,6 +64,8 @@ class Roster:
     empty_at: datetime | None = None
     """The last reading in which no HSM could have been backed up."""
     outline: ClusterOutline | None = None
+    deleted_in: str = ""
+    """The account in which the cluster was reported as deleted; a region's rosters are those of all accounts."""
 
     def after(self, cluster: Cluster, now: datetime) -> Roster:
         """Return the roster with a further reading of the cluster."""
@@ -113,6 +115,7 @@ class Roster:
             read_at=_latest(self.read_at, other.read_at),
             empty_at=_latest(self.empty_at, other.empty_at),
             outline=other.outline or self.outline,
+            deleted_in=other.deleted_in or self.deleted_in,
         )
 
     def with_notes(self, observations: Iterable[Observation]) -> Roster:

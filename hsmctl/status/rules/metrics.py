@@ -72,7 +72,7 @@ class RegionMetrics:
     read: bool = True
     """Whether its clusters could be listed."""
     is_collected: bool | None = None
-    """Whether a collection got its answer, even if that is that all clusters are gone; None for a probe."""
+    """Whether a collection got its answer; None for a probe."""
     unfinished: Sequence[UnfinishedWork] = ()
     """The unfinished work that none of these clusters shows."""
     home: ExporterHome = field(default_factory=ExporterHome)
@@ -160,7 +160,7 @@ def finding_families(regions: Sequence[RegionMetrics]) -> tuple[MetricFamily, ..
     words = _family("hsmctl_problem_info", says, _problem_info_series(regions))
     says = "A source or a subject that could not be seen, so that its problems have not ended; always 1."
     spots = _family("hsmctl_blind_spot", says, _blind_spot_series(regions))
-    says = "Whether the last collection got an answer about a region, even if all its clusters are gone."
+    says = "Whether the last collection got an answer about a region."
     answers = [(region.labels, float(region.is_collected)) for region in regions if region.is_collected is not None]
     collected = _family("hsmctl_region_collected", says, answers)
     return tuple(metric for metric in (levels, unfinished, words, spots, collected) if metric.samples)
