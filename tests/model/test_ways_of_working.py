@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 from support.model.client_hosts import ClientHosts
-from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded, is_mute, lacks_key
+from support.model.faulty_hsm import SETTINGS, FaultyScene, is_dead, is_degraded, is_mute, lacks_key, last_new_key
 from support.model.judge import Change
 from support.model.keyboard import PROMPT, Keyboard
 from support.model.timeline import HOUR, MINUTE
@@ -351,3 +351,23 @@ def test_advice_prefers_an_admin_whom_the_settings_name(line, setting):
         change_section(scene, **setting)
         ran = scene.run(line)
         assert {*re.findall(r"--admin (\w+)", ran.out + ran.err)} == {"bob"}
+
+
+def only_owner_types(scene):
+    context = scene.machine.context
+    scene.machine.context = replace(context, passwords=context.passwords | {scene.cluster.owners["kek-1"]: PROMPT})
+
+
+@pytest.mark.parametrize("way", [typed, only_owner_types])
+@pytest.mark.parametrize(("is_counted", "says"), [(False, "that key was copied since"), (True, "would destroy 1 key")])
+def test_a_script_that_cannot_list_a_missed_key_again_claims_only_a_loss_that_is_counted(way, is_counted, says):
+    with working(way, lacks_key) as scene:
+        Keyboard(scene.machine).run("sync check orders --via each-hsm")
+        scene.cluster.repair("kek-1")
+        if is_counted:
+            last_new_key(scene.cluster, scene.faulty)
+        scene.cloud.timeline.sleep(HOUR)
+        refused = scene.run(f"hsm remove {scene.faulty} --cluster orders --allow-unequal test --confirm 4d5e6f")
+        assert refused.code == ExitCode.CONFLICT
+        assert says in refused.err
+        assert ("would destroy" in refused.err) is is_counted

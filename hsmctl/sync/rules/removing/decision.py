@@ -24,7 +24,7 @@ from hsmctl.cluster.rules.count_gaps import FRESH, SETTLED
 from hsmctl.cluster.rules.safety_checks import counted_before, newest_ready
 from hsmctl.cluster.rules.staying import HsmLife, staying_hsms
 from hsmctl.host.rules.user import KMS_USER, UserDefect
-from hsmctl.state.rules.observation import NEVER, Observation, Topic
+from hsmctl.state.rules.observation import NEVER, Observation, Topic, keys_of
 from hsmctl.state.rules.open_problems import OpenProblem
 from hsmctl.sync.rules.checking.required_keys import last_in_sync
 from hsmctl.sync.rules.evidence.cluster_evidence import KEY_METRIC, LASTING_GAP, ClusterEvidence, SyncFinding
@@ -175,8 +175,14 @@ class LeavingHsm:
             )
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, is_out_of_reach=True)
         elif self.extra_keys:
-            says = f"{hsm_id} counts {pluralize(self.extra_keys, 'more key')}{of_owners} than any HSM that remains"
-            yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys)
+            counted_keys = self.extra_keys - self._maybe_copied_keys
+            says = f"{hsm_id} counts {pluralize(counted_keys, 'more key')}{of_owners} than any HSM that remains"
+            if not counted_keys:
+                says = (
+                    f"{hsm_id} lacked a key at an earlier check, but its count does not show that: "
+                    "either that key was copied since, or the HSM has one that the others lack"
+                )
+            yield CopyAtRisk(hsm_id, says, is_unlisted=True, surplus=self.extra_keys, doubtful=self._maybe_copied_keys)
         elif self._is_ahead:
             says = f"{hsm_id} counts more keys{of_owners} than an HSM that remains"
             yield CopyAtRisk(hsm_id, says, is_unlisted=True, has_missed_key=True)
@@ -192,6 +198,17 @@ class LeavingHsm:
     def _is_surplus_unlisted(self) -> bool:
         """Whether no listed key can be part of its surplus. No key of a silent HSM was listed."""
         return not self.is_silent and self.unlisted.surplus >= self.extra_keys
+
+    @property
+    def _maybe_copied_keys(self) -> int:
+        """How many of its `extra_keys` rest on an earlier check, because this search could not list what it lacked."""
+        decision = self.decision
+        unlisted = {keys_of(owner) for owner in decision.evidence.unlisted_owners}
+        lacked = {problem.finding.subject for problem in lacked_keys(decision.problems, self.hsm_id)}
+        is_listed = decision.evidence.keys is not None and lacked.isdisjoint(unlisted)
+        if is_listed or self.has_failed or decision.searched is None:
+            return 0
+        return max(0, self.unlisted.surplus - self.totals.surplus)
 
     def for_repair(self, copies: Iterable[CopyAtRisk]) -> list[CopyAtRisk]:
         """Return those of the copies that stop even a repair, whose plan can rely on equal numbers of KMS's keys."""

@@ -48,6 +48,8 @@ class CopyAtRisk:
     """Whether only an HSM that does not answer could show if the key still exists."""
     surplus: int = 0
     """How many more unlisted keys that HSM has than every remaining one."""
+    doubtful: int = 0
+    """How many of these it has only if it still lacks the keys that it lacked at an earlier check."""
     has_missed_key: bool = False
     """Whether the only sign of the risk is that this HSM was out of step."""
 
@@ -118,9 +120,10 @@ def no_last_copy(cluster_id: str, risks: RemovalRisks, inputs: LastCopyInputs) -
         elif risks.failure:  # it may be why the keys were not listed
             why = join_text("; ", (why, risks.failure))
         fix = join_text("; or ", _ways_forward(cluster_id, risks))
-        if surplus := max(copy.surplus for copy in risks.copies):
-            problem = f"by CloudWatch's counts, the removal would destroy {pluralize(surplus, 'key')}"
-            base = replace(base, problem=problem).with_inputs(CheckMarks(shows_loss=True))
+        if any(copy.surplus for copy in risks.copies):
+            base = base.with_inputs(CheckMarks(shows_loss=True))
+        if lost := max(copy.surplus - copy.doubtful for copy in risks.copies):
+            base = replace(base, problem=f"by CloudWatch's counts, the removal would destroy {pluralize(lost, 'key')}")
         return replace(base, why=_append_backup(why, risks), fix=fix, waiver=LAST_COPY_WAIVER)
     if risks.failure:
         unknown = replace(
