@@ -243,7 +243,7 @@ class RemovalCheck(Service):
                 failures.append(hsm.counts.error or f"CloudWatch has no key count for {hsm.hsm_id}")
             failures.append(hsm.doubt)
         failures.append(decision.why_counts_are_old(since))
-        return replace(risks, failure=next(filter(None, failures), ""))
+        return replace(risks, failure=next(filter(None, failures), ""), is_only_hsm=is_only_hsm)
 
 
 def _ids_with_keys(cluster: Cluster) -> set[str]:

@@ -197,7 +197,9 @@ def others_die(scene):
 
 def test_a_cluster_that_is_left_with_failed_hsms_has_lost_its_keys():
     with playing("plain", others_die) as scene:
-        assert "no working HSM would be left" in delete(scene, "hsm remove", f"{UNEQUAL} {SMALL}").err
+        refused = delete(scene, "hsm remove", f"{UNEQUAL} {SMALL}")
+        assert "no working HSM would be left" in refused.err
+        assert "wait until AWS" not in refused.err
 
 
 def others_are_deleted(scene):
@@ -260,6 +262,24 @@ def test_parking_stops_if_its_last_hsm_dies_on_the_way():
 
         scene.cloud.before_deletion = kill_last
         assert "no working HSM would be left" in delete(scene, "hsm remove all").err
+
+
+def test_a_parking_whose_last_hsm_fails_ends_by_waiting_for_aws():
+    with playing("plain") as scene:
+        *_, second_id, last_id = scene.cluster.hsms
+
+        def kill_last(_, hsm_id):
+            if hsm_id == second_id:
+                scene.cluster.set_dead(last_id, is_dead=True)
+
+        scene.cloud.before_deletion = kill_last
+        stopped = delete(scene, "cluster scale to 0")
+        assert "wait until AWS has replaced it, and then continue" in stopped.err
+        scene.cloud.begin_replacement(scene.cluster.cluster_id, last_id)
+        waits(HOUR)(scene)
+        (resume,) = re.findall(r"to continue: hsmctl (operation resume \w+)", stopped.err)
+        assert scene.run(f"{resume} --confirm 4d5e6f").code == ExitCode.OK
+        assert not scene.cluster.hsms
 
 
 def test_the_last_hsm_of_a_parking_is_searched_if_another_has_joined():

@@ -79,6 +79,8 @@ class RemovalRisks:
     """The command that says where the passwords of `owners_to_list` are."""
     asks_for_passwords: bool = False
     """Whether a leaving HSM has missed a key, so that a plan at a terminal asks the owners that were skipped."""
+    is_only_hsm: bool = False
+    """Whether a parking has only this HSM left, and it shows no sign of life."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -226,6 +228,8 @@ def _ways_forward(cluster_id: str, risks: RemovalRisks) -> Iterator[str]:
         yield join_text(", then ", repairs)
     elif has_unlisted:
         yield "keep the HSM, and " + support
+    if risks.is_only_hsm:
+        yield "if the HSM has failed, wait until AWS has replaced it, and then continue"
     if not has_unlisted and not all(copy.is_user for copy in risks.copies):
         if risks.password_command:
             yield f"let hsmctl list the keys of {list_names(risks.owners_to_list)}: " + risks.password_command
