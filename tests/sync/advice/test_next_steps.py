@@ -516,6 +516,30 @@ def test_a_gap_that_nobody_can_list_leaves_the_reasons_of_the_replacement_blank(
     assert replacement == f"hsmctl hsm replace {FAULTY.hsm_id} {overrides} --cluster {CLUSTER}"
 
 
+COUNTED = Observation(at=NOW, scope=Scope(), verdict="not in sync")
+
+
+@pytest.mark.parametrize("owners", [(), ("kmsuser",)])
+def test_a_check_of_counts_advises_no_override_for_the_gap_of_a_key_that_is_known_to_be_missing(owners):
+    key = missing(holders=(GOOD, THIRD), read=True)
+    advice = " ".join(due_for_gap(key, unlisted(*owners), COUNTED))
+    assert "--allow-" not in advice
+
+
+def test_a_check_of_counts_advises_the_repair_for_a_key_that_is_known_to_be_missing():
+    repair, _ = due_for_gap(missing(), unlisted(), COUNTED)
+    assert repair == f"hsmctl hsm replace {FAULTY.hsm_id} --repair --cluster {CLUSTER}"
+
+
+@pytest.mark.parametrize(
+    "looks",
+    [(missing(), unlisted("bob")), (missing(lacking=(THIRD,)), unlisted("bob"), COUNTED)],
+    ids=["the listing leaves a gap", "another HSM lacks the key"],
+)
+def test_a_gap_that_a_missing_key_does_not_explain_keeps_its_own_step(looks):
+    assert due_for_gap(*looks, password_command=STORE_PASSWORD) == [STORE_PASSWORD]
+
+
 def test_a_hold_is_released_before_the_replacement_for_a_gap():
     assert verbs_of(due_for_gap(unlisted("kmsuser"), hold=HOLD)) == ["sync evidence", "sync hold release"]
 

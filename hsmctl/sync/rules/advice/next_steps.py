@@ -62,6 +62,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
 )
 from hsmctl.sync.rules.evidence.key_location import LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED
+from hsmctl.sync.rules.evidence.problem_findings import current_finding
 from hsmctl.sync.rules.evidence.unlisted_owners import owner_names
 from hsmctl.sync.rules.removing.decision import LeavingHsm
 from hsmctl.sync.rules.removing.last_counts import noted_counts
@@ -221,7 +222,18 @@ def _count_steps(finding: SyncFinding, situation: Situation) -> Steps:
         return () if situation.has_cli_host else _steps_without_host(finding, situation, _listing_by_hand(USER_METRIC))
     if situation.has_cli_host and _may_check_explain(finding, situation):
         return ()
-    return _MissingKeyAdvice(finding, situation).steps()
+    return _MissingKeyAdvice(_key_behind_gap(finding, situation) or finding, situation).steps()
+
+
+def _key_behind_gap(gap: SyncFinding, situation: Situation) -> SyncFinding | None:
+    """Return a key that an earlier check has found missing on an HSM of the gap, if the last one has listed no keys.
+
+    Such a check sees only the gap, which would otherwise be taken for a key that nobody can list.
+    """
+    if situation.last_check and situation.last_check.has_checked_keys:
+        return None
+    keys = filter(None, (current_finding(problem, situation.cluster) for problem in situation.key_problems))
+    return next((key for key in keys if key.cause in (MISSING, LOST) and {*key.hsms} & {*gap.hsms}), None)
 
 
 def uncounted_hsm_steps(situation: Situation) -> Steps:
