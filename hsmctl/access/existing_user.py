@@ -31,7 +31,8 @@ class ExistingUser(Service):
         if user is None:
             return None
         if user.troubles:
-            raise _difference(name, user.problems, as_admin(user.troubles[0].repair(name), acting_admin(listing.users)))
+            admin = acting_admin(self.connection.for_advice(listing.users, cluster, access.admin))
+            raise _difference(name, user.problems, as_admin(user.troubles[0].repair(name), admin))
         if user.role != role:
             raise _difference(name, f"its role is {user.role}, not {role}", "choose another name")
         if listing.connected < cluster.member_count:

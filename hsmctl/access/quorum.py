@@ -165,7 +165,7 @@ class Quorums(AdminPlans):
             Conflict: fewer than M + 1 approvers are registered, or the cluster does not know the service.
         """
         state = self.state(cluster, access.host)
-        check_value(state.admins, state.values, service, value)
+        check_value(self.connection.for_advice(state.admins, cluster, access.admin), state.values, service, value)
         new_text = _approvals_text(approvals(value))
         title = f"set the quorum of the service '{service}' to {new_text}"
         says = f"{title} (currently {_approvals_text(state.values[service])})"

@@ -238,7 +238,8 @@ class UserAccounts(AdminPlans):
             user = users[name]
             why = f"role {user.role}, {user.problems or 'coverage full'}"
             fix = Command("user list", cluster=SAME_CLUSTER) if user.healthy else user.troubles[0].repair(name)
-            raise AlreadyExists(f"user {name} exists", why, as_admin(fix, acting_admin(tuple(users.values()))))
+            admin = acting_admin(self.connection.for_advice(tuple(users.values()), cluster, access.admin))
+            raise AlreadyExists(f"user {name} exists", why, as_admin(fix, admin))
         self.use(PasswordPlaces).check_sink(cluster, name, sink)
         inputs = CreationInputs(name=name, role=role)
         create = access.step(AccessAction.CREATE_USER, f"create {name} as {role}", Effect.CHANGE, inputs)
@@ -367,7 +368,7 @@ class UserAccounts(AdminPlans):
         admin = find(users, name)
         if admin.healthy:
             return
-        other = acting_admin(users)
+        other = acting_admin(self.connection.for_advice(users, cluster))
         fix = "restore a backup: every admin has a problem"
         if other is None:
             fix = str(self.use(Lockouts).fix(cluster, users))

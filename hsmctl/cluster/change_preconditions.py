@@ -12,7 +12,7 @@ change (reported in RadiumGu/pix-proxy-samples).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING
@@ -43,7 +43,7 @@ from hsmctl.host.rules.quorum import (
     largest_quorum_value,
     remaining_approvers,
 )
-from hsmctl.host.rules.user import KMS_USER, check_may_touch
+from hsmctl.host.rules.user import KMS_USER, HsmUser, check_may_touch
 
 if TYPE_CHECKING:
     from hsmctl.host.io.cli_console import CliConsole
@@ -133,7 +133,9 @@ class ChangePreconditions(Service):
             cluster_id=access.cluster_id, host=console.host, bundle=access.bundle, **asdict(effects)
         )
         base = Precondition(what="", holds=False, inputs=inputs.stored())
-        return tuple(self._evaluate(replace(base, key=key), console) for key in self._needed_keys(effects))
+        return tuple(
+            self._evaluate(replace(base, key=key), console, access.admin) for key in self._needed_keys(effects)
+        )
 
     @contextmanager
     def shared_readers(self) -> Iterator[Mapping[str, Reader]]:
@@ -153,7 +155,7 @@ class ChangePreconditions(Service):
                     return replace(precondition, holds=True, unknown=True, why=str(error))
                 return self._evaluate(precondition, consoles[target])
 
-            yield dict.fromkeys((*_READERS, CHANGEABLE), recheck)
+            yield dict.fromkeys((*_READERS, APPROVERS, CHANGEABLE), recheck)
 
     def _needed_keys(self, effects: ChangeEffects) -> Iterator[str]:
         """Yield the keys of the preconditions that a change needs."""
@@ -165,11 +167,14 @@ class ChangePreconditions(Service):
         if effects.service:
             yield APPROVED
 
-    def _evaluate(self, precondition: Precondition, console: CliConsole) -> Precondition:
-        """Evaluate the precondition that has this key, and return it with the result filled in."""
+    def _evaluate(self, precondition: Precondition, console: CliConsole, admin: str = "") -> Precondition:
+        """Evaluate the precondition that has this key, and return it with the result. `admin` is the one in use."""
         if precondition.key == CHANGEABLE:
             return self._check_user_changeable(precondition)
         cluster = self.account.find_in_any_region(_PreconditionInputs.of(precondition.inputs).cluster_id)
+        if precondition.key == APPROVERS:
+            users = self.connection.for_advice(console.users(), cluster, admin)
+            return _check_approvers_remain(precondition, users, console)
         if precondition.key == CONFIGURED:
             self._store_address_problems(cluster, console)
         return _READERS[precondition.key](precondition, cluster, console)
@@ -197,11 +202,10 @@ class ChangePreconditions(Service):
         return changeable
 
 
-def _check_approvers_remain(precondition: Precondition, _: Cluster, console: CliConsole) -> Precondition:
+def _check_approvers_remain(precondition: Precondition, users: Sequence[HsmUser], console: CliConsole) -> Precondition:
     """Check that enough approvers remain for the largest quorum value without the user `loses`."""
     name = _PreconditionInputs.of(precondition.inputs).loses
     quorum_values = console.quorum()[0]
-    users = console.users()
     what = "no quorum is set"
     if needed := largest_quorum_value(quorum_values):
         remaining = pluralize(len(remaining_approvers(users, name)), "approver")
@@ -332,6 +336,5 @@ _READERS: dict[str, Callable[[Precondition, Cluster, CliConsole], Precondition]]
     SafetyCheck.CONNECTED: _check_connected,
     CONFIGURED: _check_configured_addresses,
     NONE_MOVING: _check_no_hsm_changing,
-    APPROVERS: _check_approvers_remain,
     APPROVED: _check_approval_possible,
 }

@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from hsmctl.host.io.client_setup import HostClients
     from hsmctl.host.io.console_chooser import ConsoleChooser
     from hsmctl.host.library_check import LibraryCheck
+    from hsmctl.host.rules.user import HsmUser
     from hsmctl.state.io.history_file import History
     from hsmctl.state.io.initialization_files import InitializationStore
     from hsmctl.state.io.roster_files import RosterFiles
@@ -216,6 +217,12 @@ class Connection:
             name = self._name_for_settings(cluster)
             self._cluster_names[cluster] = name
         return for_cluster(self.context, cluster, name or "")
+
+    def for_advice(self, users: Sequence[HsmUser], cluster: Cluster | str, admin: str = "") -> tuple[HsmUser, ...]:
+        """Mark the admins whom advice should prefer: the `admin` in use, or else those whom the settings name."""
+        from hsmctl.host.rules.user import ADMIN_NAME, with_known
+
+        return with_known(users, self.context_of(cluster).known_users if admin in ("", ADMIN_NAME) else (admin,))
 
     def _name_for_settings(self, cluster_id: str) -> str | None:
         """Return the cluster's Name tag; None, without a request, if no setting depends on it."""

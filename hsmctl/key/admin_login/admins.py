@@ -29,7 +29,7 @@ from hsmctl.cluster.lockout import Lockouts
 from hsmctl.connection import Service
 from hsmctl.host.approval import AdminAccess, Approval, SigningKey
 from hsmctl.host.rules.quorum import QuorumTopic, approvers, with_repair_options
-from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, acting_admin, check_may_log_in, find, with_known
+from hsmctl.host.rules.user import ADMIN_NAME, HsmUser, Role, acting_admin, check_may_log_in, find
 from hsmctl.password.passwords import Passwords
 from hsmctl.token.login import Login
 from hsmctl.token.rules.pkcs11_uri import SCHEME
@@ -167,7 +167,7 @@ class Admins(Service):
         which the plan may go on.
         """
         name = access.admin.lower()
-        users = with_known(users, self.connection.context_of(access.cluster_id).known_users)
+        users = self.connection.for_advice(users, access.cluster_id)
         obstacle = Precondition(what=f"{name} can log in", problem=f"{name} cannot log in", holds=False)
         try:
             user = find(users, name)

@@ -363,7 +363,7 @@ class KeyRotation(Service):
         try:
             with self.use(ClusterKeys).session(replica, seconds) as (console, session):
                 report = only_report(session, old)
-                hsm_users = console.users()
+                hsm_users = self.connection.for_advice(console.users(), replica.cluster_id)
         except HsmctlError as error:
             what = f"the new key gets the sharing and quorum of {old.identity}"
             unread = Precondition(what=what, holds=False, unknown=True, why=str(error), fix=error.hint)

@@ -82,7 +82,7 @@ class KeyShare(Service):
                 "name a private or secret key: " + Command("key list", cluster=SAME_CLUSTER),
             )
         with self.use(ClusterKeys).session(replica, seconds) as (console, session):
-            users = console.users()
+            users = self.connection.for_advice(console.users(), scope.cluster_id)
             listed = reports_for(session, shareable)
             reports = [single_report(key, listed) for key in shareable]
             changes = (
@@ -135,7 +135,7 @@ class KeyShare(Service):
         replica = self.use(PlannedTokens).replica(steps[0].inputs, operation.plan.cluster_id)
         owner = self.connection.logins.get(replica).user.lower()
         with self.use(ClusterKeys).session(replica, seconds_left()) as (console, session):
-            users = console.users()
+            users = self.connection.for_advice(console.users(), replica.cluster_id)
             if len(references) > MOST_SEARCHES:
                 reports = [report for report in session.keys()[0] if report.reference in references]
             else:

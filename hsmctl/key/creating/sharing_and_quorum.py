@@ -60,7 +60,7 @@ class NewKeyAccess(Service):
             raise UsageError("--allow-duplicate", "a key that is shared when it is created needs a new name", "omit it")
         owner = self.connection.logins.get(replica).user.lower()
         with self.use(ClusterKeys).session(replica, seconds_left()) as (console, _session):
-            users = console.users()
+            users = self.connection.for_advice(console.users(), replica.cluster_id)
         for name in access.users:
             user_check(find(users, name), owner, users, shared=True).check()
         self.use(Guards).check_connected(replica.cluster_id, console.host).check()
