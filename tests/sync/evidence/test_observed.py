@@ -8,6 +8,8 @@ from datetime import timedelta
 import pytest
 from support.state.remembered import found
 from support.sync.counts import lasting
+from support.sync.readings import key
+from support.sync.readings import reading as reading_of
 from support.world import NOW, three_hsms
 
 from hsmctl.base.errors import Denied, PinRefused
@@ -21,7 +23,10 @@ from hsmctl.sync.rules.evidence.host_results import host_results
 from hsmctl.sync.rules.evidence.key_ages import earlier_listing_times, listing_details
 from hsmctl.sync.rules.evidence.observed import as_sync_check, observe_report, subjects_seen
 from hsmctl.sync.rules.evidence.problem_findings import merge_with_earlier_checks
+from hsmctl.sync.rules.evidence.stored_findings import from_details
 from hsmctl.sync.rules.removing.listed_copies import is_at_risk
+from hsmctl.sync.rules.replicas.comparison import compare
+from hsmctl.sync.rules.replicas.comparison_findings import listed_by_name, observe_hsms
 
 MINUTE = timedelta(minutes=1)
 USER = HsmUser(name="ops", role="crypto-user", locked="false", coverage="full")
@@ -116,6 +121,41 @@ def test_a_problem_is_as_old_as_its_first_check_or_its_evidence():
     assert continued([finding], earlier).since == NOW - 9 * MINUTE
     assert continued([replace(finding, since=NOW - 30 * MINUTE)], earlier).since == NOW - 30 * MINUTE
     assert continued(judge(replace(UNEQUAL_COUNTS, series={})).findings).since is None, "counts are not stored"
+
+
+def refused_listing(name, *references):
+    """The check that found a key on too few of two HSMs, nine minutes ago, and did not learn its label."""
+    (finding,) = judge(MISSING_KEY).findings
+    since = NOW - 9 * MINUTE
+    return found(replace(finding, name=name, references=references, since=since, first_hsms=("hsm-1", "hsm-2")))
+
+
+@pytest.mark.parametrize("earlier", [refused_listing("0x01", "0x01"), refused_listing("of ops")])
+def test_a_missing_key_keeps_its_start_and_its_first_hsms_once_its_label_is_known(earlier):
+    finding = continued(judge(MISSING_KEY).findings, earlier)
+    assert finding.since == NOW - 9 * MINUTE
+    assert finding.first_hsms == ("hsm-1", "hsm-2")
+
+
+def test_a_reading_of_each_hsm_continues_a_refused_listing():
+    report = compare([reading_of("hsm-1", key(), user="ops"), reading_of("hsm-2"), reading_of("hsm-3", key())])
+    problems = unclosed_problems([refused_listing("of ops", "0x01")])
+    observation = observe_hsms(report, listed_by_name(report, "ops"), ["ops"], problems, NOW, every_hsm=True)
+    (stored,) = observation.findings
+    assert from_details(stored.details).first_hsms == ("hsm-1", "hsm-2")
+
+
+@pytest.mark.parametrize(
+    ("evidence", "earlier"),
+    [
+        (MISSING_KEY, refused_listing("0x02", "0x02")),
+        (MISSING_KEY, refused_listing("of billing")),
+        (replace(HEALTHY, keys=(replace(KEY, differing=("wrap",)),)), refused_listing("of ops")),
+    ],
+    ids=["another key", "another user", "another fault"],
+)
+def test_a_refused_listing_dates_no_other_problem(evidence, earlier):
+    assert continued(judge(evidence).findings, earlier).since == NOW
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ earlier check, other than being copied.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from hsmctl.base.command import Blank, Command
@@ -38,7 +38,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     format_minute,
     some_hsms,
 )
-from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, MISSING, KeyLocation, KeyLocator
+from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING, KeyLocation, KeyLocator
 from hsmctl.sync.rules.listing.hsm_listings import as_key
 from hsmctl.token.rules.key_name import ambiguous_labels
 
@@ -98,13 +98,29 @@ def _merge_pair(first: SyncFinding, second: SyncFinding) -> SyncFinding:
     )
 
 
+def find_unlabelled(finding: SyncFinding, earlier_findings: Mapping[str, SyncFinding]) -> SyncFinding | None:
+    """Return the earlier finding about a missing key, from a refused listing that did not give its label.
+
+    Args:
+        earlier_findings: The findings about keys, by name.
+    """
+    if finding.cause not in (MISSING, LOST):
+        return None
+    names = (*finding.references, _name_by_user(finding.listed_by))
+    return next((earlier_findings[name] for name in names if name in earlier_findings), None)
+
+
+def _name_by_user(user: str) -> str:
+    return f"of {user}"
+
+
 def _base_finding(key: ReportedKey, evidence: ClusterEvidence, says: str, severity: SyncSeverity) -> SyncFinding:
     """Return what all findings about a key have in common; `says` completes "Key NAME".
 
     The finding names the crypto user who listed the key, or else the first that logged in (`as_user`).
     """
     user = evidence.listed_by.get(key.reference, evidence.as_user)
-    name = key.label or key.reference or f"of {user}"
+    name = key.label or key.reference or _name_by_user(user)
     uses = ", ".join(use for use in _USES if key.attributes.get(use) is True)
     owners = ", ".join(key.owners) or "unknown"
     if key.shared:

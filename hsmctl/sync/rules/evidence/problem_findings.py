@@ -35,7 +35,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     format_minute,
     some_hsms,
 )
-from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT
+from hsmctl.sync.rules.evidence.key_findings import NO_SUSPECT, find_unlabelled
 from hsmctl.sync.rules.evidence.key_location import HALF_DELETED, LOST, MISSING
 from hsmctl.sync.rules.evidence.observed import is_about_anchor, is_cluster_problem
 from hsmctl.sync.rules.evidence.sightings import CLOCKS_APART, gone_value_holders
@@ -119,17 +119,21 @@ def merge_with_earlier_checks(
     """Return fresh findings, each dated from the first check that found it and with the HSMs known from then.
 
     A problem without references, such as a user's, is indexed under "" and matches by kind and name alone. A problem
-    whose key or user has vanished is never continued.
+    whose key or user has vanished is never continued. That of a key without a label passes on only its start and its
+    first HSMs, because it may have been about another key.
 
     A finding that continues no problem gets the cluster's present HSMs as `first_hsms`, by which repairs recognize the
     HSMs that join later. A finding that is not stored as a problem of the cluster (`is_cluster_problem`), such as a
     failure of the check itself, is returned unchanged.
     """
     earlier_by_identity = {}
+    earlier_keys = {}
     for problem in problems:
         if not problem.vanished_in and (stored_finding := from_details(problem.finding.details)):
             for reference in stored_finding.references or ("",):
                 earlier_by_identity[stored_finding.kind, stored_finding.name, reference] = stored_finding, problem
+            if stored_finding.kind is EvidenceKind.KEY:
+                earlier_keys[stored_finding.name] = stored_finding
     merged_findings = []
     for finding in findings:
         identities = [(finding.kind, finding.name, reference) for reference in (*finding.references, "")]
@@ -141,7 +145,7 @@ def merge_with_earlier_checks(
         elif earlier_match:
             merged_findings.append(_merge_with_earlier(finding, *earlier_match, cluster, now))
         else:
-            merged_findings.append(replace(finding, since=finding.since or now, first_hsms=_hsm_ids(cluster)))
+            merged_findings.append(_dated(finding, find_unlabelled(finding, earlier_keys) or finding, cluster, now))
     return tuple(merged_findings)
 
 
@@ -153,9 +157,6 @@ def _merge_with_earlier(
     A command that only lists users reads no counts or logs, so its finding has just one clue and names no HSM. If the
     user's defects (`troubles`, such as locked) are unchanged, the better informed earlier finding is kept instead,
     unless an HSM that it names has left the cluster.
-
-    The start (`since`) is the older of the two. The exception is a key that was created after the earlier start
-    (`made_after` is the earliest time at which it can have been created): the earlier finding was about another key.
     """
     same_user_troubles = bool(finding.troubles) and finding.troubles == earlier.troubles
     only_listed = len(finding.clues) <= 1
@@ -163,11 +164,7 @@ def _merge_with_earlier(
         # The admin who can act may have changed. But only a check that logs in knows which role must be kept.
         advised = earlier if UserDefect.ROLE in finding.troubles else finding
         finding = replace(earlier, effect=finding.effect, repair=advised.repair, steps=advised.steps)
-    since = finding.since or now
-    is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
-    if earlier.since and not is_of_older_key:
-        since = min(since, earlier.since)
-    finding = replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
+    finding = _dated(finding, earlier, cluster, now)
     is_same_fault = finding.hsms == earlier.hsms and {finding.cause, earlier.cause} <= {MISSING, LOST}
     was_certain = earlier.certainty is Certainty.CERTAIN and problem.standing is ProblemStanding.CURRENT
     if is_same_fault and was_certain and finding.certainty is Certainty.PROBABLE and not problem.reading:
@@ -175,6 +172,19 @@ def _merge_with_earlier(
     if not finding.hsms:
         finding = _with_earlier_suspects(finding, earlier.hsms or earlier.named_before, cluster)
     return _prefer_read_hsms(finding, problem, cluster)
+
+
+def _dated(finding: SyncFinding, earlier: SyncFinding, cluster: Cluster, now: datetime) -> SyncFinding:
+    """Return the finding with the older start (`since`) of the two, and the HSMs that the cluster had then.
+
+    The exception is a key that was created after the earlier start (`made_after` is the earliest time at which it can
+    have been created): the earlier finding was about another key.
+    """
+    since = finding.since or now
+    is_of_older_key = earlier.since and finding.made_after and earlier.since < finding.made_after
+    if earlier.since and not is_of_older_key:
+        since = min(since, earlier.since)
+    return replace(finding, since=since, first_hsms=earlier.first_hsms or _hsm_ids(cluster))
 
 
 def _with_earlier_suspects(finding: SyncFinding, named_ids: tuple[str, ...], cluster: Cluster) -> SyncFinding:

@@ -40,6 +40,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     some_hsms,
 )
 from hsmctl.sync.rules.evidence.failure_owners import whose_access
+from hsmctl.sync.rules.evidence.key_findings import find_unlabelled
 from hsmctl.sync.rules.evidence.observed import FAILED_PROOF, MOST_DETAILED, count_keys, stored_finding
 from hsmctl.sync.rules.evidence.sightings import key_sightings, with_problem_ids
 from hsmctl.sync.rules.evidence.stored_findings import from_details
@@ -245,17 +246,13 @@ def _key_findings(
     for row_index, row in enumerate(rows):
         cells = {reading.replica.name: cell for reading, cell in zip(report.readings, row.cells, strict=True)}
         finding = row_finding(report, row)
-        first_finding = earlier_by_name.get(finding.name, finding)
-        finding = replace(
-            finding,
-            since=first_finding.since or now,
-            first_hsms=first_finding.first_hsms or tuple(cells),
-            references=tuple(references_by_pair[row.identity.label, row.cells]),
-        )
+        finding = replace(finding, references=tuple(references_by_pair[row.identity.label, row.cells]))
         for entry in listed[row.identity]:
             if entry.agrees:
                 continue
             user_finding = replace(finding, listed_by=entry.user)
+            first = earlier_by_name.get(finding.name) or find_unlabelled(user_finding, earlier_by_name) or finding
+            user_finding = replace(user_finding, since=first.since or now, first_hsms=first.first_hsms or tuple(cells))
             stored = stored_finding(user_finding, keys_of(entry.user), detailed=row_index < MOST_DETAILED)
             doubtful_cells = (*_LACKING, Cell.DIFFERENT, Cell.CHANGING, Cell.UNREADABLE)
             holders = tuple(hsm_id for hsm_id in entry.hsms if cells[hsm_id] not in doubtful_cells)
