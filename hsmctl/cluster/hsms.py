@@ -25,7 +25,7 @@ from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
 from hsmctl.base.polling import Wait, poll_until
 from hsmctl.base.settings.clients import has_client_host
-from hsmctl.base.text_format import pluralize
+from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operations import Runner
 from hsmctl.change.rules.event import AfterPause
 from hsmctl.change.rules.impact import Impact
@@ -365,6 +365,8 @@ class Hsms(Service):
             failed_count = len(failed_hsm_ids(cluster, life.failed_ids) - {hsm.hsm_id for hsm in leaving})
         if zone := _only_zone_after_failure(cluster, steps, leaving, life):
             warnings.append(f"all working HSMs will be in {zone}, so an outage there would stop every client")
+        elif zones := _emptied_zones(cluster, steps, leaving):
+            warnings.append(f"no HSM will be left in {list_names(zones)}")
         if total - len(leaving) - failed_count == 1 and has_keys(cluster):
             warnings.append(ONE_HSM_WARNING)
         cost = self._cost_change_text(joining - len(leaving))
@@ -767,6 +769,13 @@ def _only_zone_after_failure(cluster: Cluster, steps: Sequence[Step], leaving: S
     zones.update(hsm.zone for hsm in cluster.hsms if hsm.state is HsmState.CREATE_IN_PROGRESS)
     zones.update(HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM)
     return min(zones) if len(zones) == 1 and any(hsm.zone not in zones for hsm in leaving) else ""
+
+
+def _emptied_zones(cluster: Cluster, steps: Sequence[Step], leaving: Sequence[Hsm]) -> list[str]:
+    """Return the zones that lose their last HSM. A plan that deletes every HSM has a warning of its own."""
+    kept_zones = {hsm.zone for hsm in existing_hsms(cluster) if hsm not in leaving}
+    kept_zones.update(HsmCreation.of(step.inputs).zone for step in steps if step.action == ClusterAction.CREATE_HSM)
+    return sorted({hsm.zone for hsm in leaving} - kept_zones) if kept_zones else []
 
 
 def _without_advice_to_buy(check: Precondition) -> Precondition:

@@ -217,7 +217,6 @@ class ConfirmWindow(Window[Plan | None]):
             verb=offer.verb,
             options=offer.options,
             settings=offer.settings,
-            cluster=offer.cluster,
         )
         self._deleted_name = deleted_name(plan, self._done, self._target)
         self._name_end = self._deleted_name[-CONFIRMED_BY:].lstrip()

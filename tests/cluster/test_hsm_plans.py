@@ -608,3 +608,14 @@ def test_the_wait_for_counts_ends_if_the_new_hsm_is_gone(scene_world):
     step = Step(action="wait-counts", says="", inputs=AwaitedCounts(replaced=HSMS[0], remaining=HSMS[1:]).stored())
     with pytest.raises(Conflict, match="the new HSM no longer exists"):
         list(connect(scene_world).use(Hsms)._wait_counts(step, {"cluster_id": CLUSTER}))
+
+
+@pytest.mark.parametrize(("shares_zone", "is_warned"), [(False, True), (True, False)])
+def test_a_removal_warns_if_an_az_loses_its_last_hsm(tmp_path: Path, shares_zone: bool, is_warned: bool) -> None:
+    cluster = world.three_hsms()
+    first, second, third = cluster.hsms
+    if shares_zone:
+        cluster = replace(cluster, hsms=(first, replace(second, zone=first.zone), third))
+    _, connection = opened(cluster, tmp_path)
+    plan = connection.use(Hsms).plan_remove(cluster, [first.hsm_id], {})
+    assert (f"no HSM will be left in {first.zone}" in plan.warnings) is is_warned

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from support.screens.stage import opened
-from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World, three_hsms
+from support.world import ACCOUNT, CLUSTER, HSMS, NOW, REGION, World
 from textual.widgets import Input
 
 from hsmctl.base.command import Command, join_text
@@ -166,16 +166,6 @@ async def test_tab_leads_on_to_apply_and_shift_tab_back_to_the_details(step, key
         await stage.sees("esc cancel")
         await stage.pilot.press(*keys)
         assert answers == ([plan] if is_applied else [])
-
-
-@pytest.mark.parametrize(("shares_zone", "is_warned"), [(False, True), (True, False)])
-def test_a_plan_warns_if_an_az_loses_its_last_hsm(shares_zone, is_warned):
-    cluster = three_hsms()
-    first, second, third = cluster.hsms
-    if shares_zone:
-        cluster = replace(cluster, hsms=(first, replace(second, zone=first.zone), third))
-    warnings = PlanWording(cluster_id=CLUSTER, cluster=cluster).plan(plan_with()).warnings
-    assert (f"no HSM will be left in {first.zone}" in warnings) is is_warned
 
 
 @pytest.mark.parametrize("in_lab", [False, True])

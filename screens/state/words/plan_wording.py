@@ -12,16 +12,14 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from hsmctl.app.form_fields import Field
-from hsmctl.aws.cluster import Cluster
 from hsmctl.base.command import Advice, Command, commands_in, join_text, parts_of
 from hsmctl.base.settings import Context
 from hsmctl.base.settings.hints import SET_PRICE
-from hsmctl.base.text_format import list_names, pluralize
+from hsmctl.base.text_format import pluralize
 from hsmctl.change.rules.alike_warnings import fold_alike_warnings
 from hsmctl.change.rules.plan import Plan, Precondition
 from hsmctl.change.rules.plan_checks import fold_checks
 from hsmctl.change.rules.plan_summary import summarize_plan
-from hsmctl.change.rules.shared_inputs import StepHsm
 from hsmctl.cluster.rules.actions import ClusterAction
 from hsmctl.screens.state.words.window_wording import WindowWording
 
@@ -81,16 +79,6 @@ def _cost_text(plan: Plan, context: Context | None) -> str:
     return ""
 
 
-def _emptied_zones(plan: Plan, cluster: Cluster) -> list[str]:
-    """Return the AZs that lose their last HSM. A plan that deletes every HSM has a warning of its own."""
-    deleted_ids = {StepHsm.of(step.inputs).hsm for step in plan.steps if step.action == ClusterAction.DELETE_HSM}
-    kept_zones = {StepHsm.of(step.inputs).zone for step in plan.steps if step.action == ClusterAction.CREATE_HSM}
-    kept_zones |= {hsm.zone for hsm in cluster.hsms if hsm.hsm_id not in deleted_ids}
-    if not kept_zones:
-        return []
-    return sorted({hsm.zone for hsm in cluster.hsms} - kept_zones)
-
-
 def with_fix_key(advice: str, command: Command, title: str) -> str:
     """Return advice without the command that the key `f` runs. Where the sentence needs it, its `title` stands in."""
     parts = list(parts_of(advice))
@@ -119,15 +107,11 @@ class PlanWording:
     """The fields for all options of that command, also if its form was skipped."""
     settings: Sequence[Command] = ()
     """The `config set` commands that the window can carry out."""
-    cluster: Cluster | None = None
-    """The cluster whose HSMs the plan changes."""
 
     def plan(self, plan: Plan) -> Plan:
         """Return the plan with its title, steps, warnings and cost reworded."""
         steps = tuple(replace(step, says=self.text(step.says)) for step in plan.steps)
         warnings = tuple(map(self.text, fold_alike_warnings(plan.warnings)))
-        if self.cluster and (zones := _emptied_zones(plan, self.cluster)):
-            warnings += (f"no HSM will be left in {list_names(zones)}",)
         cost = _cost_text(plan, self.context)
         # Drop the advice to set a price if this window cannot save that setting.
         if commands_in(SET_PRICE)[0] not in self.settings:
