@@ -8,8 +8,11 @@ from support.world import CLUSTER, World
 from textual.widgets import Button
 from textual.widgets._toast import Toast
 
+from hsmctl.app import forms
+from hsmctl.app.form_fields import FormAnswer
 from hsmctl.cluster.hsms import Hsms
 from hsmctl.screens.widgets.confirm_window import ConfirmWindow
+from hsmctl.screens.widgets.form_window import FormWindow
 from hsmctl.screens.widgets.window import TextWindow
 
 pytestmark = pytest.mark.extended
@@ -64,3 +67,18 @@ async def test_a_toast_that_is_made_just_after_its_notification_has_expired_gets
         notification.raised_at -= 61
         assert notification.has_expired
         assert Toast(notification)._timeout > 0
+
+
+@pytest.mark.parametrize(("verb", "field"), [("hsm add", "the emptiest zone"), ("key generate", "Generic (HMAC)")])
+async def test_long_toasts_leave_the_fields_of_a_form_free_and_are_whole_again_afterwards(verb, field) -> None:
+    async with opened(size=(80, 24)) as stage:
+        for _ in range(2):
+            stage.app.notify("a long failure " * 35 + "its end", title="Failed: unlock", timeout=600)
+        await stage.sees("its end")
+        await stage.app.push_screen(FormWindow(forms.form(tuple(verb.split())), {}, lambda _: FormAnswer()))
+        await stage.until(lambda: stage.app.screen.query(Toast), "the toasts over the form")
+        await stage.settle()
+        await stage.sees("Failed: unlock")
+        assert field in stage.text
+        await stage.press("escape")
+        await stage.sees("its end")
