@@ -7,7 +7,7 @@ import json
 from acceptance_run.answer_steps import connected_hsms
 from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.key_steps import judge_ml_dsa_refusal
-from acceptance_run.trial import CLIENT, Trial, command_failure, reports_outage
+from acceptance_run.trial import CLIENT, USER, Trial, command_failure, reports_outage
 
 
 def check_sync(trial: Trial) -> None:
@@ -49,8 +49,15 @@ def run_doctor(trial: Trial) -> None:
     trial.doctor = json.loads(path.read_bytes())
     trial.findings.add_from_doctor(trial.doctor["assumptions"])
     judge_ml_dsa_refusal(trial)
+    _allow_working_password(trial)
     if trial.doctor["cluster"] is None:
         raise StepFailed("doctor has tested no cluster")
     has_gaps = any("no usable answer" in result["says"] for result in trial.doctor["assumptions"])
     if has_gaps and reports_outage(ended):
         raise ConnectionLost("doctor lost a connection, and left assumptions untested")
+
+
+def _allow_working_password(trial: Trial) -> None:
+    """Follow `doctor`'s advice if only a single command was refused the password. hsmctl would not log in again."""
+    if any("that the interactive mode accepts" in item.says for item in trial.findings.evidence["cli-single"]):
+        trial.hsmctl(f"login reset {USER}")

@@ -208,6 +208,18 @@ def test_the_last_report_of_doctor_stays_if_it_always_loses_its_connection(trial
     assert trial.findings.evidence["cli-config"]
 
 
+@pytest.mark.parametrize(
+    ("says", "is_allowed"),
+    [
+        ("a single command was refused a password that the interactive mode accepts", True),
+        ("a single command was refused", False),
+    ],
+)
+def test_only_a_password_that_works_is_allowed_again_after_doctor(trial, says, is_allowed):
+    run_doctor(trial, ({"name": "cli-single", "level": "bad", "says": says}, b""))
+    assert ("login reset acceptance" in trial.programs.lines) is is_allowed
+
+
 def test_a_short_outage_is_not_taken_for_a_refusal_of_ml_dsa(trial):
     answers = [Ended(7, b"", "CKR_MECHANISM_INVALID"), Ended(3, b"", CUT.decode())]
     trial.programs.answer = lambda line: answers.pop() if line.startswith("key") else Ended(0, b"", "")
