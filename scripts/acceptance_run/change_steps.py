@@ -9,7 +9,7 @@ import re
 import time
 
 from acceptance_run import plain_aws, plain_host
-from acceptance_run.account import Row
+from acceptance_run.account import Row, hsms_of
 from acceptance_run.answer_steps import FIRST_METRICS_SECONDS, KEY_COUNT, METRICS, connected_hsms, listed_coverages
 from acceptance_run.errors import StepFailed, StepSkipped
 from acceptance_run.findings import Verdict
@@ -84,7 +84,10 @@ def bring_back(trial: Trial) -> None:
 
 
 def bring_back_plainly(trial: Trial) -> None:
-    """A cluster that is not activated can have only one HSM."""
+    """An UNINITIALIZED cluster can have only one HSM, and AWS documents no order for an INITIALIZED one."""
+    if trial.cluster()["State"] == "INITIALIZED":
+        _try_old_address_in_new_cluster(trial)
+        raise StepSkipped("the cluster is initialized but not activated, and gets no new HSM")
     _order_at_old_address(trial)
     plain_aws.scale(trial, 2 if trial.cluster()["State"] == "ACTIVE" else 1)
     _judge_orders(trial, has_asked=False)
@@ -103,6 +106,7 @@ def restore_without_hsm(trial: Trial) -> None:
         if not trial.account.backups([trial.cluster_id]) and original["State"] != "ACTIVE":
             raise StepSkipped("the cluster is not activated, and has no backup")
         trial.wait_until("a backup is READY", lambda: bool(_ready_backup_ids(trial)))
+        plain_aws.delete_restored_clusters(trial)  # the one that has tested an old address
         trial.require_room(hsms=0, clusters=2)
         backup_id = _ready_backup_ids(trial)[0]
         plain_aws.order_cluster(trial, HsmType=original["HsmType"], Mode=original["Mode"], SourceBackupId=backup_id)
@@ -149,7 +153,7 @@ def _note_parked_hsms(trial: Trial) -> None:
 
 
 def _restored_clusters(trial: Trial) -> list[Row]:
-    return [cluster for cluster in trial.watch.look() if cluster["ClusterId"] != trial.cluster_id]
+    return [cluster for cluster in trial.watch.look() if cluster.get("SourceBackupId")]
 
 
 def _ready_backup_ids(trial: Trial) -> list[str]:
@@ -160,8 +164,29 @@ def _ready_backup_ids(trial: Trial) -> list[str]:
 def _order_at_old_address(trial: Trial) -> None:
     if trial.parked_hsms and not trial.hsms():
         trial.has_asked_for_address = True
-        plain_aws.order_at_address(trial, trial.parked_hsms[0])
+        plain_aws.order_at_address(trial, trial.parked_hsms[0], trial.cluster_id)
         trial.settled_hsms()
+
+
+def _try_old_address_in_new_cluster(trial: Trial) -> None:
+    """A refusal refutes nothing, because AWS might keep an address for its own cluster. The clean-up follows soon."""
+    if not trial.parked_hsms:
+        return
+    deleted_hsm = trial.parked_hsms[0]
+    if len(trial.watch.look()) == 1:
+        trial.require_room(hsms=1, clusters=2)
+        plain_aws.order_cluster(trial, HsmType=trial.cluster()["HsmType"], Mode=trial.cluster()["Mode"])
+    trial.wait_until("the new cluster is created", lambda: trial.watch.look()[1]["State"] == "UNINITIALIZED")
+
+    def hsms() -> list[Row]:
+        return hsms_of(trial.watch.look())
+
+    if not hsms():
+        plain_aws.order_at_address(trial, deleted_hsm, trial.watch.look()[1]["ClusterId"])
+    trial.wait_until("the HSM is settled", lambda: all("PROGRESS" not in hsm["State"] for hsm in hsms()))
+    is_reused = any(hsm["State"] == "ACTIVE" and hsm["EniIp"] == deleted_hsm["EniIp"] for hsm in hsms())
+    says = f"{'an' if is_reused else 'no'} HSM of a new cluster got the address of a deleted one"
+    trial.findings.add("old-address", says, holds=is_reused or None)
 
 
 def _judge_orders(trial: Trial, *, has_asked: bool) -> None:

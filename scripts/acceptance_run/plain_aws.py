@@ -79,13 +79,14 @@ def scale(trial: Trial, count: int, *, replacing: str = "") -> None:
     trial.wait_for_hsms(count)
 
 
-def order_at_address(trial: Trial, deleted_hsm: Row) -> None:
-    """Order an HSM at the address of a deleted one, if AWS accepts that."""
+def order_at_address(trial: Trial, deleted_hsm: Row, cluster_id: str) -> None:
+    """Order an HSM for an empty cluster at the address of a deleted one, if AWS accepts that."""
     for _ in trial.attempts(_INTERFACE_SECONDS):
         if not trial.account.interfaces("network-interface-id", deleted_hsm["EniId"]):
             break
-    trial.require_room(hsms=len(trial.hsms()) + 1)
-    _try_to_order_hsm(trial, AvailabilityZone=deleted_hsm["AvailabilityZone"], IpAddress=deleted_hsm["EniIp"])
+    trial.require_room(hsms=1)
+    zone = deleted_hsm["AvailabilityZone"]
+    _try_to_order_hsm(trial, ClusterId=cluster_id, AvailabilityZone=zone, IpAddress=deleted_hsm["EniIp"])
 
 
 def order_cluster(trial: Trial, **request: object) -> None:
@@ -148,8 +149,8 @@ def _try_to_order_hsm(trial: Trial, **request: object) -> bool:
 
 
 def _order_hsm(trial: Trial, **request: object) -> None:
-    request["ClusterId"] = trial.cluster_id
-    _order(trial, "create_hsm", request, lambda: {hsm["HsmId"] for hsm in trial.hsms()})
+    request.setdefault("ClusterId", trial.cluster_id)
+    _order(trial, "create_hsm", request, lambda: {hsm["HsmId"] for hsm in hsms_of(trial.watch.look())})
 
 
 def _order(trial: Trial, operation: str, request: dict[str, object], read_ids: Callable[[], set[str]]) -> None:

@@ -51,7 +51,7 @@ def describe_plan(trial: Trial) -> list[str]:
     others = [cluster for cluster in trial.account.clusters() if cluster["State"] != "DELETED"]
     lines = [
         f"In account {record.account_id}, {trial.account.region}, the run will create and then delete:",
-        f"  the cluster {record.cluster_name} with 2 HSMs, and two clusters that are restored from its backups",
+        f"  the cluster {record.cluster_name} with 2 HSMs, and two temporary clusters",
         f"  6 or 7 HSMs in all, and at most {limits.MOST_HSMS} at a time",
         f"It will change the CloudHSM client's configuration on {record.site.host}, and put it back.",
         f"Time: about {limits.USUAL_HOURS} hours. After {limits.MOST_HOURS} hours it stops and cleans up.",

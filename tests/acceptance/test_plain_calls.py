@@ -127,6 +127,69 @@ def test_a_retry_restores_no_second_cluster(trial):
     assert trial.account.sent == ["create_cluster", "delete_cluster"]
 
 
+@pytest.fixture
+def unactivated(trial):
+    """A run whose cluster is INITIALIZED and parked."""
+    trial.account.cluster["State"] = "INITIALIZED"
+    change_steps.park_plainly(trial)
+    trial.account.sent.clear()
+    return trial
+
+
+def bring_back_in_vain(trial, why="not activated"):
+    with pytest.raises(StepSkipped, match=why):
+        change_steps.bring_back_plainly(trial)
+
+
+def test_a_new_cluster_tests_the_old_address_if_the_first_gets_no_hsm(unactivated):
+    bring_back_in_vain(unactivated)
+    assert unactivated.findings.decisive("old-address").verdict is Verdict.CONFIRMED
+    assert unactivated.hsms() == []
+
+
+def test_the_new_cluster_and_its_hsm_are_bought_once(unactivated):
+    bring_back_in_vain(unactivated)
+    bring_back_in_vain(unactivated)
+    assert unactivated.account.sent == ["create_cluster", "create_hsm"]
+
+
+def test_no_new_cluster_is_bought_without_an_old_address(unactivated):
+    unactivated.parked_hsms = []
+    bring_back_in_vain(unactivated)
+    assert unactivated.account.sent == []
+
+
+def test_no_new_cluster_is_bought_without_room(unactivated):
+    unactivated.account.all_clusters += [{"ClusterId": name, "State": "ACTIVE"} for name in "abc"]
+    bring_back_in_vain(unactivated, "4 of 4 clusters")
+    assert unactivated.account.sent == []
+
+
+def test_a_refusal_for_a_new_cluster_says_nothing_about_the_old_address(unactivated):
+    def refuse_an_address(request):
+        if "IpAddress" in request:
+            raise refusal()
+
+    unactivated.account.before_order = refuse_an_address
+    bring_back_in_vain(unactivated)
+    assert unactivated.findings.decisive("old-address").verdict is Verdict.NOT_TESTED
+
+
+@pytest.mark.parametrize("change", [{"State": "DEGRADED"}, {"EniIp": "127.0.0.99"}])
+def test_only_a_working_hsm_at_the_old_address_confirms_it(unactivated, change):
+    account = unactivated.account
+    account.after_order = lambda _: [hsm.update(change) for hsm in account.all_clusters[1]["Hsms"]]
+    bring_back_in_vain(unactivated)
+    assert unactivated.findings.decisive("old-address").verdict is Verdict.NOT_TESTED
+
+
+def test_the_new_cluster_makes_room_for_a_restored_one(unactivated):
+    bring_back_in_vain(unactivated)
+    unactivated.account.sent.clear()
+    change_steps.restore_without_hsm(unactivated)
+    assert unactivated.account.sent == ["delete_hsm", "delete_cluster", "create_cluster", "delete_cluster"]
+
+
 def give_the_host_another_ca(trial):
     trial.host.entries = [{"servers": [{"hostname": "127.0.0.9"}], "hsm_ca_file": "customerCA.crt"}]
     trial.host.ca = "another CA"

@@ -106,15 +106,23 @@ class MadeUpAccount(Account):
 
     def _create_hsm(self, **request):
         number = next(self._numbers)
-        hsm = {"HsmId": f"hsm-{number}", "State": "ACTIVE", "EniId": f"eni-{number}", "ClusterId": CLUSTER}
+        cluster = self._cluster_of(request)
+        hsm = {"HsmId": f"hsm-{number}", "State": "ACTIVE", "EniId": f"eni-{number}", "ClusterId": cluster["ClusterId"]}
         hsm |= {"AvailabilityZone": request["AvailabilityZone"], "EniIp": request.get("IpAddress", f"127.0.0.{number}")}
-        self.cluster["Hsms"].append(hsm)
+        cluster["Hsms"].append(hsm)
 
     def _delete_hsm(self, **request):
-        self.cluster["Hsms"] = [hsm for hsm in self.cluster["Hsms"] if hsm["HsmId"] != request["HsmId"]]
+        cluster = self._cluster_of(request)
+        cluster["Hsms"] = [hsm for hsm in cluster["Hsms"] if hsm["HsmId"] != request["HsmId"]]
+
+    def _cluster_of(self, request):
+        return {cluster["ClusterId"]: cluster for cluster in self.all_clusters}[request.get("ClusterId", CLUSTER)]
 
     def _create_cluster(self, **request):
-        self.all_clusters.append({**request, "ClusterId": "cluster-restored", "State": self.restored_state})
+        is_restored = "SourceBackupId" in request
+        cluster_id = "cluster-restored" if is_restored else "cluster-new"
+        state = self.restored_state if is_restored else "UNINITIALIZED"
+        self.all_clusters.append({**request, "ClusterId": cluster_id, "State": state, "Hsms": []})
 
     def _delete_cluster(self, **request):
         self.all_clusters = [cluster for cluster in self.all_clusters if cluster["ClusterId"] != request["ClusterId"]]
