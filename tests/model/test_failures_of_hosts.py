@@ -10,9 +10,11 @@ from support.model.timeline import HOUR, MINUTE
 from support.model.true_cluster import UNLISTED_OWNER
 
 from hsmctl.base.errors import DeviceError, ExitCode
+from hsmctl.base.marks import Mark
 from hsmctl.base.settings.entries import ClusterEntry
 from hsmctl.host.rules.client_check import Component
 from hsmctl.host.rules.probe import LOCAL
+from hsmctl.screens.views.overview.panels import client_rows
 from hsmctl.sync.listing.key_listing import KeyListings
 
 pytestmark = pytest.mark.extended
@@ -88,6 +90,15 @@ def test_a_total_outage_is_critical_in_the_metrics_of_a_colleague(outage, tmp_pa
     run(Member(outage.team, "monitor"), f"metrics write {tmp_path / 'hsmctl.prom'}")
     assert re.search(
         r'^hsmctl_finding_level\{.*topic="reach".*\} 2', (tmp_path / "hsmctl.prom").read_text(), re.MULTILINE
+    )
+
+
+def test_the_overview_shows_each_host_of_a_total_outage_as_not_connected(outage):
+    fleet = outage.ui_fleet()
+    cluster = fleet.cluster(outage.team.orders.cluster_id)
+    rows = client_rows(fleet.statuses[cluster.cluster_id], fleet.known_problems(cluster))
+    assert {row.name: (row.mark, row.state) for row in rows} == dict.fromkeys(
+        (FIRST_HOST, SECOND_HOST), (Mark.BAD, "not connected")
     )
 
 

@@ -101,6 +101,7 @@ def outage_problem(outage: Outage, facts: Facts) -> Problem:
         says=f"{says}. {pronoun} set-up may be the cause, or the network: {reason}",
         about=ALL_HOSTS,
         client=hosts[0] if is_one else "",
+        outage_hosts=tuple(hosts),
         as_of=outage.stored.found_in.at if outage.stored else None,
         stored=outage.stored,
         remedy=Remedy(fix=check_fix(facts, outage.stored.finding.name if outage.stored else hosts[0])),

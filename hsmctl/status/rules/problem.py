@@ -206,6 +206,8 @@ class Problem:
     """The HSMs or tokens on which it is wrong."""
     client: str = ""
     """The client that it affects."""
+    outage_hosts: tuple[str, ...] = ()
+    """The client hosts that a total outage stands for."""
 
     # How it is known
     grade: Grade | None = Grade.REPORTED

@@ -91,7 +91,7 @@ def hsm_health_subject(hsm_id: str) -> Subject:
 
 def client_subject(name: str) -> Subject:
     """Select the problems of the client with this name."""
-    return lambda problem: problem.client == name
+    return lambda problem: name in (problem.client, *problem.outage_hosts)
 
 
 def user_subject(name: str) -> Subject:

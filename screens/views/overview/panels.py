@@ -80,6 +80,7 @@ def client_rows(status: ClusterStatus | None, known_problems: KnownProblems) -> 
     reach = facts.reach.value if isinstance(facts.reach, Ok) else None
     # The problems are sorted worst first, so in reverse the worst of each client is stored last.
     worst_problems = {problem.client: problem for problem in reversed(status.problems) if _is_client_problem(problem)}
+    worst_problems |= {host: problem for problem in status.problems for host in problem.outage_hosts}
     notes = {finding.client: finding for finding in status.findings if finding.is_note}
     links = reach.links if reach else {}
     failed_tests = {probe.client: probe for probe in reversed(failed_probes(facts))}

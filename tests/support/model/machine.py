@@ -60,6 +60,11 @@ class Machine(World):
 
     def ui_problems(self):
         """The list of the UI after its key for refreshing."""
+        self.ui_fleet()
+        return SessionGroup([self._ui]).problems
+
+    def ui_fleet(self):
+        """What the UI knows after its key for refreshing."""
 
         async def refresh():
             await self._ui.look()
@@ -68,7 +73,7 @@ class Machine(World):
         self._follow_cloud()
         self._follow_obstacles()
         asyncio.run(refresh())
-        return SessionGroup([self._ui]).problems
+        return self._ui.fleet
 
     def check_in_ui(self, cluster_id, options):
         async def check():
