@@ -125,7 +125,8 @@ def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     """Yield the default output for one cluster: one line if it passed, else its problems.
 
     A cluster that passed still shows its findings if a client host was skipped or the HSMs' counts differ. The note on
-    keys that were not listed ends the one line, or follows the problems.
+    keys that were not listed ends the one line, or follows the problems. This output is a monitor's mail, so a
+    repair comes without its alternatives, which `status` and `-o wide` show.
     """
     name = page.clusters.short(row.cluster_id)
     if row.coverage is None:
@@ -139,7 +140,7 @@ def _cluster_lines(row: ClusterSyncRow, page: Page) -> Iterator[str]:
     if not has_problems:
         yield f"{_mark(row).glyph} {name}: {row.coverage.says}. {unchecked_note}".strip()
     if has_problems or row.coverage.skipped_hosts or _has_unequal_counts(row):
-        yield from coverage_problem_lines(row.coverage, page)
+        yield from coverage_problem_lines(row.coverage, page, is_brief=True)
     if has_problems and unchecked_note:
         yield f"{Mark.UNPROVEN.glyph} {name}: {unchecked_note}"
 

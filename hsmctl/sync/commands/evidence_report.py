@@ -226,9 +226,9 @@ def coverage_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
         )
 
 
-def coverage_problem_lines(coverage: CoverageDocument, page: Page) -> Iterator[str]:
+def coverage_problem_lines(coverage: CoverageDocument, page: Page, *, is_brief: bool = False) -> Iterator[str]:
     """Yield the findings and the client hosts that were skipped, each with its next step."""
-    yield from problem_lines(_problems(coverage, page))
+    yield from problem_lines(_problems(coverage, page, is_brief=is_brief))
     yield from (
         f"{Mark.ATTENTION.glyph} Skipped a client host: {says}; used {coverage.host}" for says in coverage.skipped_hosts
     )
@@ -265,7 +265,7 @@ def count_cell(count: int | None) -> str:
     return f"{count:,}"
 
 
-def _problems(coverage: CoverageDocument, page: Page) -> Iterator[ProblemText]:
+def _problems(coverage: CoverageDocument, page: Page, *, is_brief: bool) -> Iterator[ProblemText]:
     """Yield the text of each finding."""
     rows_by_group: dict[Hashable, list[EvidenceRow]] = {}
     for row in coverage.findings:
@@ -287,7 +287,7 @@ def _problems(coverage: CoverageDocument, page: Page) -> Iterator[ProblemText]:
             places=(page.clusters.short(coverage.cluster_id),),
             says=row.headline + _time_note(row, page),
             notes=tuple(notes),
-            steps=current_steps(row.next_steps, wide=page.wide) or (Fix(says=row.repair or ""),),
+            steps=current_steps(row.next_steps, wide=page.wide, is_brief=is_brief) or (Fix(says=row.repair or ""),),
         )
 
 

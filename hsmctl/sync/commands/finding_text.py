@@ -22,13 +22,16 @@ _FIRST_OF_CHOICE = (StepAction.EVIDENCE, StepAction.REPLACE, StepAction.RELEASE)
 """After one of these, the other due steps are alternatives, and begin with "Or"."""
 
 
-def current_steps(steps: Sequence[NextStep], *, wide: bool) -> tuple[Fix, ...]:
+def current_steps(steps: Sequence[NextStep], *, wide: bool, is_brief: bool = False) -> tuple[Fix, ...]:
     """Return the steps that are due now. If there are several, the operator chooses one.
 
     Args:
         wide: Whether to keep every explanation; otherwise a harmless step has only its title.
+        is_brief: Whether to leave out the alternatives to a repair.
     """
     due_steps = [step for step in steps if step.due]
+    if is_brief and due_steps and due_steps[0].action is StepAction.REPLACE:
+        due_steps = due_steps[:1]
     fixes = [Fix(command=step.command, says=step.sentence if wide else _short_sentence(step)) for step in due_steps]
     if due_steps and due_steps[0].action in _FIRST_OF_CHOICE:
         for position, step in enumerate(due_steps[1:], 1):
