@@ -150,7 +150,8 @@ def fix_title(fix: Fix) -> str:
 
 def form_line(command: Command) -> str:
     """Return the line that opens the command's form. What the command leaves blank is left for the form to ask."""
-    return f"{command.verb} {shlex.join(command.known_words)}".strip()
+    words = (word for word in command.known_words if word != "--save")  # no form has it: the UI saves by itself
+    return f"{command.verb} {shlex.join(words)}".strip()
 
 
 def command_title(command: Command) -> str:

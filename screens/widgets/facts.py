@@ -165,6 +165,9 @@ def problem_lines(problems: Iterable[Problem], width: int, *, with_command: bool
             alternatives = problem.remedy.repair.alternatives if problem.remedy.repair else ()
             for dismissal in filter(is_dismissal, alternatives):
                 lines += muted_lines(alternative_text(dismissal), width - 1, 3)
+            if problem.cause is Cause.STATE and not problem.remedy.repair:  # a deleted cluster may be retired
+                for alternative in problem.remedy.steps[1:]:
+                    lines += muted_lines(alternative_text(alternative), width - 1, 3)
     return lines
 
 

@@ -177,9 +177,9 @@ async def test_f_waits_for_the_first_status(monkeypatch):
     world.estate.held[CLUSTER] = HOLD
     answers = Event()
 
-    def slow_status(connection):
+    def slow_status(connection, **options):
         answers.wait(PATIENCE)
-        return read_status(connection)
+        return read_status(connection, **options)
 
     monkeypatch.setattr(context_session, "read_status", slow_status)
     async with staged(world.hsmctl(), (120, 40), settled=False, start_on="overview", every=NEVER) as stage:
@@ -195,7 +195,7 @@ async def test_f_releases_no_hold_after_the_first_status_has_failed(monkeypatch)
     world = World()
     world.estate.held[CLUSTER] = HOLD
 
-    def failed_status(_):
+    def failed_status(_, **__):
         raise Unreachable("AWS", "no answer", "")
 
     monkeypatch.setattr(context_session, "read_status", failed_status)

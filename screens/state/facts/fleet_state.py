@@ -82,6 +82,8 @@ class FleetState(NamedTuple):
     """Number of contexts and regions that have not answered yet, if several are shown together."""
     unfinished: tuple[Problem, ...] = ()
     """Interrupted operations and the leftovers of restore tests, whether or not they have a cluster."""
+    deleted: tuple[Problem, ...] = ()
+    """The deleted clusters that the settings still name; `location` has the name of each."""
     runs: tuple[RunningChange, ...] = ()
     """The changes that were started in this UI, oldest first."""
     finished_elsewhere: frozenset[str] | None = None

@@ -54,6 +54,7 @@ from hsmctl.screens.state.session.status_reads import (
     read_status,
     read_unfinished_work,
     running_elsewhere,
+    split_off_deleted,
 )
 from hsmctl.screens.state.settings.followed_settings import FollowedSettings
 from hsmctl.screens.state.words.shell_commands import for_shell
@@ -256,7 +257,10 @@ class ContextSession:
         if afresh or self.has_news:
             self._read_in.pop("status", None)
         self.has_news = False
-        if self._reading_status or not self.fleet.clusters:
+        clusters = self.fleet.clusters
+        context = self.connection.context
+        may_be_deleted = self.uses_aws and bool(context.clusters or context.cluster or self.fleet.deleted)
+        if self._reading_status or clusters is None or not (clusters or may_be_deleted):
             return
         now = self.connection.clock.now()
         read_at = self.fleet.status_read_at
@@ -269,10 +273,12 @@ class ContextSession:
         try:
             # The facts that views have read so far. The new status replaces these, but not later ones.
             read_before = dict(self._facts.newer)
-            full_read_interval = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(self.fleet.clusters)))
+            full_read_interval = timedelta(seconds=min(STATUS_EVERY, _SECONDS_PER_CLUSTER * len(clusters)))
             if has_changed or self._all_read_at is None or now - self._all_read_at >= full_read_interval:
-                statuses = await call(partial(read_status, self.connection))
+                statuses = await call(partial(read_status, self.connection, has_clusters=bool(clusters)))
                 self._all_read_at = now
+                statuses, deleted = split_off_deleted(statuses)
+                self.fleet = self.fleet._replace(deleted=deleted)
             else:
                 statuses = await call(partial(read_metrics, self.connection, tuple(self.fleet.statuses.values())))
             self._facts.take(statuses, read_before)

@@ -199,7 +199,25 @@ class SessionGroup:
             awaited=sum(not fleet.answered for fleet in fleets),
             unread=tuple(self._unread_problems()),
             unfinished=tuple(self._unfinished_problems()),
+            deleted=tuple(self._deletion_problems()),
         )
+
+    def _deletion_problems(self) -> Iterable[Problem]:
+        """Yield the deleted clusters, unless the settings mean a namesake in another region of the same context.
+
+        Their steps are left out, because a form would open in the context that is selected.
+        """
+        for session in self.members:
+            context = session.connection.context
+            regions = (other.fleet for other in self.members if other.connection.context.name == context.name)
+            other_regions = (fleet for fleet in regions if fleet.region != session.fleet.region)
+            names = {cluster.name for fleet in other_regions for cluster in fleet.clusters or ()}
+            where = context_name(session)
+            open_alone = Fix(says=f"Open {where} alone to see how to restore it.")
+            for problem in session.fleet.deleted:
+                if problem.location not in names:
+                    remedy = replace(problem.remedy, suggestion=open_alone, steps=(), repair=None)
+                    yield replace(problem, location=f"{problem.location} in {where}", remedy=remedy)
 
     def _unfinished_problems(self) -> Iterable[Problem]:
         """Yield each piece of unfinished work once, with its context and region unless that is the first.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from hsmctl.cluster.rules.planned_change import PlannedChange
     from hsmctl.screens.state.facts.known_facts import HostChecks
     from hsmctl.state.rules.observation import Memory
+    from hsmctl.status.rules.problem import Problem
     from hsmctl.status.rules.status import ClusterStatus
     from hsmctl.status.rules.unfinished import UnfinishedWork
 
@@ -32,13 +34,38 @@ _JOURNAL_SECONDS = 3.0
 """How long a slow shared journal may delay the news that a cluster has lost HSMs."""
 
 
-def read_status(connection: Connection) -> tuple[ClusterStatus, ...]:
-    """Read the status of all clusters. In the lab, a client host is also asked about the users."""
+def read_status(connection: Connection, *, has_clusters: bool) -> tuple[ClusterStatus, ...]:
+    """Read the status of all clusters, also of deleted ones that the settings name. The lab also asks a client host.
+
+    Args:
+        has_clusters: Whether the region has any. If not, those that the settings name may be in another.
+    """
     from hsmctl.status.status import StatusChecks, StatusOptions
 
     context = connection.context
     asks_host = context.conveniences.free_reads and bool(context.clients)
-    return connection.use(StatusChecks).read_statuses(StatusOptions(host=asks_host, plots_sessions=True))
+    options = StatusOptions(host=asks_host, plots_sessions=True, reports_deleted=True, skips_missing=not has_clusters)
+    return connection.use(StatusChecks).read_statuses(options)
+
+
+def split_off_deleted(statuses: Sequence[ClusterStatus]) -> tuple[tuple[ClusterStatus, ...], tuple[Problem, ...]]:
+    """Return the statuses of the existing clusters, and the problems of the deleted ones, which no screen can open."""
+    from hsmctl.aws.cluster import ClusterState
+
+    existing = tuple(status for status in statuses if status.cluster.state is not ClusterState.DELETED)
+    problems = tuple(
+        _without_cluster(problem, status.cluster.name or status.cluster.cluster_id)
+        for status in statuses
+        if status.cluster.state is ClusterState.DELETED
+        for problem in status.problems
+    )
+    return existing, problems
+
+
+def _without_cluster(problem: Problem, name: str) -> Problem:
+    """Name the cluster in the sentence too, because such a problem is also listed on the screens of the others."""
+    says = problem.says.replace("the cluster", f"the cluster {name}", 1)
+    return replace(problem, cluster=None, location=name, about=name, says=says)
 
 
 def read_metrics(connection: Connection, statuses: Sequence[ClusterStatus]) -> tuple[ClusterStatus, ...]:

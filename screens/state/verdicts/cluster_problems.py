@@ -30,12 +30,12 @@ def all_problems(fleet: FleetState) -> tuple[Problem, ...]:
     """Return all problems, worst first.
 
     These are the root problems of each cluster, the regions and contexts that could not be read (`unread_because` for
-    this one, `unread` for others), slow answers from AWS, and unfinished work.
+    this one, `unread` for others), deleted clusters, slow answers from AWS, and unfinished work.
     """
     problems = [problem for cluster in fleet.clusters or () for problem in causes_of(cluster, fleet)]
     if error := fleet.unread_because:
         problems.append(unread_region_problem(error))
-    problems += fleet.unread
+    problems += (*fleet.unread, *fleet.deleted)
     if fleet.slow_seconds:
         problems.append(slow_aws_problem(fleet.slow_seconds))
     return rank_problems([*problems, *unfinished_beside_clusters(fleet)])

@@ -34,6 +34,8 @@ def screen_of(problem: Problem) -> str:
     A problem with a `location` is from a further context or region. It goes to the cluster screen, because the
     Operations screen shows only the first context.
     """
+    if problem.location and problem.cause is Cause.STATE:  # a deleted cluster has no screens
+        return "attention"
     if problem.location:
         return "cluster"
     if problem.topic in (StatusTopic.HSM, StatusTopic.OPERATION) and problem.hsms:

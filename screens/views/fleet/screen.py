@@ -283,6 +283,8 @@ class FleetScreen(OverallScreen):
         from hsmctl.screens.widgets.facts import cluster_facts, cluster_title, error_details, problem_lines
 
         problem = self._selected_problem
+        if problem is None and self.clusters.current is None and not self.fleet.error:
+            problem = self.problem
         if problem:
             error = problem.error
         elif self.cluster:

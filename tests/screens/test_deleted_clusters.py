@@ -1,0 +1,105 @@
+"""The terminal UI reports a deleted cluster that the settings name, as `status` does."""
+
+from dataclasses import replace
+
+import pytest
+from support.screens.stage import opened
+from support.world import CLUSTER, NOW, World, aws_context
+
+from hsmctl.aws.cluster import Backup, BackupState, ClusterState
+from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
+from hsmctl.screens.state.session.context_session import ContextSession
+from hsmctl.screens.state.session.session_group import SessionGroup
+
+pytestmark = pytest.mark.extended
+
+OTHER = "cluster-bbbbbbbbbbb"
+BACKUP = Backup(backup_id="backup-nnnnnnnnnnn", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
+SECTION = {"cluster": {"orders": ClusterEntry(min_azs=2)}}
+
+
+def world_after_deletion(other_name=""):
+    world = World()
+    held = world.plane.held
+    if other_name:
+        held[OTHER] = replace(held[CLUSTER], cluster_id=OTHER, tags={"Name": other_name})
+    held[CLUSTER] = replace(held[CLUSTER], state=ClusterState.DELETED, hsms=(), tags={"Name": "orders"})
+    world.plane.backup_list = (BACKUP, replace(BACKUP, backup_id="backup-ooooooooooo", cluster_id=OTHER))
+    return world
+
+
+async def session_of(world, **settings):
+    session = ContextSession(world.hsmctl(replace(aws_context(), **settings)), lambda _: None)
+    await session.look()
+    await session.refresh_status()
+    return session
+
+
+def locations(*sessions):
+    return [problem.location for problem in SessionGroup(sessions).problems]
+
+
+async def test_f_opens_the_restore_of_the_only_cluster():
+    context = replace(aws_context(), clients=(ClientEntry(name="app1", host="app1"),), **SECTION)
+    async with opened(world_after_deletion(), context, (100, 30)) as stage:
+        await stage.sees_line("×", "cluster orders is deleted")
+        assert "no problems" not in stage.text
+        stage.app.session.arming.arm()
+        await stage.pilot.press("f")
+        await stage.sees(BACKUP.backup_id)
+        await stage.pilot.press("escape")
+
+
+async def test_its_details_say_how_a_retirement_ends():
+    async with opened(world_after_deletion(), replace(aws_context(), **SECTION), (100, 30)) as stage:
+        await stage.sees("cluster orders is deleted")
+        await stage.pilot.press("enter")
+        await stage.sees("hsmctl config unset cluster.orders")
+
+
+async def test_it_marks_no_tab_of_another_cluster():
+    async with opened(world_after_deletion("billing"), replace(aws_context(), **SECTION), (100, 30)) as stage:
+        await stage.sees("cluster orders is deleted")
+        await stage.pilot.press("enter")
+        await stage.sees_line("2 HSMs", "More ×")
+        assert "HSMs ×" not in stage.text
+
+
+@pytest.mark.parametrize("settings", [SECTION, {"clusters": (CLUSTER, OTHER)}], ids=["section", "id"])
+async def test_the_other_clusters_keep_their_status(settings):
+    session = await session_of(world_after_deletion("billing"), **settings)
+    assert locations(session) == ["orders"]
+    assert list(session.fleet.statuses) == [OTHER]
+
+
+async def test_a_cluster_that_no_setting_names_is_no_problem():
+    assert locations(await session_of(world_after_deletion("billing"))) == []
+
+
+async def test_the_problem_ends_with_the_last_section():
+    session = await session_of(world_after_deletion(), **SECTION)
+    session.connection.use_settings(replace(session.connection.settings, context=aws_context()))
+    await session.refresh_status(afresh=True)
+    assert locations(session) == []
+
+
+async def test_a_region_without_clusters_misses_none():
+    assert locations(await session_of(world_after_deletion(), clusters=("cluster-ccccccccccc",))) == []
+
+
+async def test_a_mistyped_id_beside_a_cluster_is_reported():
+    session = await session_of(world_after_deletion("billing"), clusters=(OTHER, "cluster-ccccccccccc"))
+    assert "cluster-ccccccccccc not found" in str(session.fleet.status_error)
+
+
+@pytest.mark.parametrize(("context", "expected"), [("prod", []), ("test", ["orders in prod/eu-central-1"])])
+async def test_only_a_namesake_in_another_region_of_the_context_takes_the_name_over(context, expected):
+    elsewhere = await session_of(world_after_deletion("orders"), name=context)
+    elsewhere.fleet = elsewhere.fleet._replace(region="eu-west-1")
+    assert locations(elsewhere, await session_of(world_after_deletion(), **SECTION)) == expected
+
+
+async def test_among_several_contexts_no_form_opens_for_it():
+    sessions = [await session_of(World(), name="test"), await session_of(world_after_deletion(), **SECTION)]
+    (problem,) = (problem for problem in SessionGroup(sessions).problems if problem.location)
+    assert not problem.next_step.command
