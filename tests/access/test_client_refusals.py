@@ -96,6 +96,10 @@ def without_ca_file(world):
     change_host(world, ca_files={})
 
 
+def key_in_ca_file(world):
+    world.clients.ca = f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}\n-----END PRIVATE KEY-----\n"
+
+
 def relative_ca_without_a_tool(world):
     configure_for(world, replace(OURS, ca_file="ca.crt"), own_tool=False)
     change_host(world, ca_files={"ca.crt": ""})
@@ -121,6 +125,8 @@ def relative_ca_without_a_tool(world):
         ),
         (f"{CONFIGURE} --client-cert /c --client-key /k", text_as_certificate, ExitCode.CONFLICT, "not a certificate"),
         (f"{CONFIGURE} --client-cert '/c d' --client-key /k", text_as_certificate, ExitCode.USAGE, "with a blank"),
+        (f"{CONFIGURE} --client-cert c --client-key /k", text_as_certificate, ExitCode.USAGE, "the path is relative"),
+        (INSTALL_CA, key_in_ca_file, ExitCode.CONFLICT, "it holds a private or secret key"),
         (INSTALL_CA, without_ca_file, ExitCode.CONFLICT, "no CA file configured"),
         (INSTALL_CA, relative_ca_without_a_tool, ExitCode.CONFLICT, "its path is relative"),
     ],

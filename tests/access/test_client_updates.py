@@ -249,6 +249,14 @@ def test_scaling_to_the_present_size_still_updates_hosts(fleet: Fleet) -> None:
     assert fleet.clients.hosts["app2"] == OLD
 
 
+def test_updated_hosts_do_not_hide_a_scaling_that_misses_its_size(fleet: Fleet) -> None:
+    first, *others = three_hsms().hsms
+    fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=(replace(first, state=HsmState.DEGRADED), *others))
+    ran = fleet.run(*SAME_SIZE)
+    assert "2 working HSMs, not 3" in ran.err
+    assert ran.code == 6
+
+
 def test_an_empty_cluster_is_scaled_to_zero_again(fleet: Fleet) -> None:
     fleet.plane.held[CLUSTER] = replace(three_hsms(), hsms=())
     assert fleet.run("cluster", "scale", "--to", "0", UPDATE).code == 0

@@ -74,11 +74,14 @@ def test_with_packages_only_the_configuration_stays(world, tmp_path):
 def test_the_configuration_is_fixed_although_pip_has_no_index(world, tmp_path, monkeypatch):
     for name, value in {"PIP_CONFIG_FILE": os.devnull, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": ""}.items():
         monkeypatch.setenv(name, value)
+    pip_log = tmp_path / "pip.log"
+    monkeypatch.setenv("PIP_LOG", str(pip_log))
     world.clients.hosts["app1"] = ("10.9.9.9",)
     ran = hsmctl(world, "client", "fix", "--all", folder=tmp_path)
     assert ran.code == ExitCode.OK, ran.err
     assert "key operations on app1 (and likewise app2) are not prepared: cannot download python-pkcs11 0.9.4" in ran.err
     assert world.clients.hosts["app1"] == world.clients.hosts["app2"]
+    assert pip_log.read_text().count("ERROR: No matching distribution") == 1  # the hosts share one attempt
 
 
 def test_a_host_without_a_library_gets_no_packages(world, tmp_path):

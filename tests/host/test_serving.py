@@ -298,6 +298,20 @@ def test_the_package_is_to_be_installed_on_a_host_of_the_cluster(tmp_path) -> No
     assert "package cloudhsm-pkcs11 on cli" in raised.value.hint
 
 
+def test_a_host_that_runs_no_script_is_not_said_to_lack_the_library(tmp_path) -> None:
+    (tmp_path / "sh").symlink_to("/bin/false")
+    client = ClientEntry(name="mute", exec=("env", f"PATH={tmp_path}:/usr/bin:/bin", "/bin/sh"))
+    with pytest.raises(Unreachable, match="cannot read files on mute"):
+        located(client)
+
+
+def test_a_library_without_its_configuration_is_to_be_configured(tmp_path) -> None:
+    client = client_with(tmp_path, "own", OWN)
+    (tmp_path / "own" / "cloudhsm-pkcs11.cfg").unlink()
+    with pytest.raises(NoLibrary, match="its configuration on own cannot be read"):
+        located(client)
+
+
 def test_no_host_is_chosen_without_the_addresses_from_aws(tmp_path) -> None:
     def no_aws():
         raise Unreachable("AWS", "no answer")
