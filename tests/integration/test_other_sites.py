@@ -163,6 +163,7 @@ def test_a_port_of_another_program_is_not_shared() -> None:
         *(("nginx", {"nginx.conf": each}) for each in ("http {", "}", "include gone;", "include nginx.conf;")),
         *(("apache", {"apache2.conf": each}) for each in ("<A b>", "</A>", "Include gone", "Include *", "Use M")),
         ("tomcat", {}),
+        ("tomcat", {"server.xml": '<!DOCTYPE a [<!ENTITY b SYSTEM "gone.xml">]><Server>&b;'}),
     ],
 )
 def test_a_configuration_that_cannot_be_followed_is_an_error(product, files) -> None:

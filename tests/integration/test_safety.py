@@ -59,6 +59,13 @@ def test_the_host_is_read_again_before_it_changes(world, connections, files) -> 
     assert world.host.files == BARE | files
 
 
+def test_no_site_is_written_beside_one_that_has_taken_its_name_since_the_plan(world) -> None:
+    resume = interrupted(world, 2)
+    world.host.files.update(SHOP)
+    world.do(resume, 5)
+    assert world.host.ran == []
+
+
 def test_a_check_names_a_hidden_site_and_its_fix_works(world) -> None:
     world.do(APPLY)
     world.host.files.update(SHOP)
@@ -181,6 +188,26 @@ def test_what_cannot_stay_text_is_refused(world, product, values) -> None:
     assert world.journal.written == []
 
 
+def apply_with_a_value_that_only_the_host_keeps(world) -> None:
+    with_token(world, environment={"VENDOR": "marker"})
+    world.do(APPLY)
+    with_token(world, environment={})
+
+
+def test_a_value_that_nobody_has_any_more_is_named(world) -> None:
+    apply_with_a_value_that_only_the_host_keeps(world)
+    del world.host.files[f"{WEB}/environment"]
+    assert "no value for VENDOR" in world.do(APPLY, 5).err
+
+
+def test_a_value_that_was_damaged_since_the_plan_is_refused(world) -> None:
+    apply_with_a_value_that_only_the_host_keeps(world)
+    resume = interrupted(world, 2)
+    file = world.host.files[f"{WEB}/environment"]
+    world.host.files[f"{WEB}/environment"] = replace(file, content=file.content.replace("marker", "mark\x1ber"))
+    assert "its value has a control character" in world.do(resume, 2).err
+
+
 def test_the_shell_and_openssl_read_values_as_they_are_meant(tmp_path) -> None:
     script = f'{format_assignment("A", ODD)}; printf %s "$A"'
     assert subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout == ODD
@@ -201,9 +228,30 @@ def test_an_operation_is_not_resumed_with_another_token_or_host(world) -> None:
     world.do(resume)
 
 
+def test_an_operation_is_not_resumed_with_a_token_that_has_another_label(world, monkeypatch) -> None:
+    resume = interrupted(world, 2)
+    objects = world.real["alpha"].objects
+    facts = replace(objects.describe(), label="other")
+    monkeypatch.setattr(objects, "describe", lambda: facts)
+    assert "its label or environment differs" in world.do(resume, 4).err
+
+
+def test_an_operation_is_not_resumed_over_the_record_of_another_operator(world) -> None:
+    resume = interrupted(world, 3)
+    record = json.loads(world.host.files[RECORD].content) | {"listen": "8443"}
+    world.host.files[RECORD] = HostFile(json.dumps(record))
+    assert "its record has changed since the plan was made" in world.do(resume, 5).err
+
+
 def test_a_request_replaces_only_a_request(world, tmp_path) -> None:
     request = f"integration apply web --product java --user a --key tls --csr-out {tmp_path}"
     for _ in range(2):
         world.do(request)
     (tmp_path / "web-rsa.csr").write_text("notes")
     assert "not an earlier output" in world.do(request, 5).err
+
+
+def test_no_key_is_created_for_a_request_that_cannot_be_written(world, tmp_path) -> None:
+    (tmp_path / "web-ec.csr").write_text("notes")
+    world.do(f"integration apply web --product java --user a --generate ec --csr-out {tmp_path}", 5)
+    assert world.journal.written == []
