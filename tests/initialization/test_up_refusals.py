@@ -1,16 +1,17 @@
 """`cluster up` and `cluster init` refuse options, files and states that would stop them halfway."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
 from support.command_run import hsmctl
 from support.initialization.certificates import root
 from support.initialization.empty_region import CONTEXT, UP, EmptyRegion
-from support.initialization.initialization_world import with_hsm
+from support.initialization.initialization_world import REQUEST, with_hsm
 from support.world import CLUSTER, NOW, World, aws_context
 
-from hsmctl.aws.cluster import ClusterState, HsmState
-from hsmctl.base.errors import ExitCode
+from hsmctl.aws.cluster import Certificates, ClusterState, HsmState
+from hsmctl.base.errors import ExitCode, PinRefused
 from hsmctl.base.settings import ContextKind
 
 ON_AWS = replace(CONTEXT, kind=ContextKind.AWS)
@@ -45,6 +46,13 @@ def test_a_ca_file_that_cannot_be_written_buys_nothing(region):
     assert not region.plane.held
 
 
+def test_a_file_with_the_default_name_of_the_csr_buys_nothing(region):
+    (region.folder / "orders.csr").write_text("notes")
+    ran = region.run(*UP, "--trust-anchor", "ca.pem")
+    assert "orders.csr" in ran.err
+    assert not region.plane.held
+
+
 def test_without_a_ca_the_hint_names_an_offline_one_too(region):
     ran = region.run(*UP, "--skip-identity", "test", context=ON_AWS)
     assert "no CA given" in ran.err
@@ -55,6 +63,13 @@ def test_signing_without_a_ca_names_the_options(tmp_path):
     ran = hsmctl(World(plane=with_hsm()), "cluster", "init", "sign", CLUSTER, context=aws_context(), folder=tmp_path)
     assert "--ca-key FILE --ca-cert FILE, or --ca-token" in ran.err
     assert ran.code == ExitCode.USAGE
+
+
+def test_a_cluster_without_a_csr_is_not_verified(tmp_path):
+    world = World(plane=with_hsm(Certificates()))
+    ran = hsmctl(world, "cluster", "init", "verify", CLUSTER, context=aws_context(), folder=tmp_path)
+    assert "has no CSR" in ran.err
+    assert ran.code == ExitCode.CONFLICT
 
 
 def test_a_host_whose_client_cannot_be_changed_buys_nothing(region):
@@ -91,13 +106,13 @@ def test_a_cluster_whose_ca_nobody_has_asks_for_it(region):
     colleague = EmptyRegion(region.folder / "colleague")
     colleague.plane.held = region.plane.held
     ran = colleague.run(*UP, context=ON_AWS)
-    assert "is unknown" in ran.err
+    assert "neither the context nor a client host has the certificate" in ran.err
     assert "--trust-anchor FILE" in ran.err
 
 
-def before_step(region, action, happen):
+def before_step(region, action, happen, options=()):
     """Let something happen after the checks before the first step with this action."""
-    steps = region.run(*UP, "--dry-run", "--json").document["data"]["steps"]
+    steps = region.run(*UP, *options, "--dry-run", "--json").document["data"]["steps"]
     number = [step["action"] for step in steps].index(action) + 1
     append = region.journal.append
 
@@ -119,10 +134,56 @@ def test_no_host_is_set_up_after_another_ca_has_signed(region):
     assert region.clients.ca == ""
 
 
-def test_no_user_is_added_while_the_host_misses_an_hsm(region):
+def new_ca_in(folder):
+    passphrase = folder / "passphrase"
+    passphrase.touch(0o600)
+    passphrase.write_text("a long passphrase")
+    return ("--ca-key-out", str(folder / "new.key"), "--ca-passphrase-file", str(passphrase))
+
+
+def with_real_csr(cluster):
+    if not cluster.certificates.csr:
+        return cluster
+    return replace(cluster, certificates=replace(cluster.certificates, csr=REQUEST))
+
+
+def test_no_host_is_set_up_if_the_certificate_of_a_new_ca_was_deleted(region, tmp_path_factory):
+    clusters = region.plane.clusters
+    region.plane.clusters = lambda ids=(): tuple(map(with_real_csr, clusters(ids)))
+    new_ca = new_ca_in(tmp_path_factory.mktemp("ca"))
+    before_step(region, "set-up-client", region.ceremonies.documents.clear, new_ca)
+    ran = region.run(*UP, *new_ca)
+    assert "its certificate was deleted from the state folder" in ran.err
+
+
+def complete_without_user(region):
     assert region.run(*UP).code == ExitCode.OK
     for users in region.plane.hsms.users.values():
         del users["app"]
+
+
+def test_no_user_is_added_without_the_approvals_that_have_become_necessary(region):
+    complete_without_user(region)
+    before_step(region, "add-user", lambda: region.plane.hsms.values.update(user=2))
+    ran = region.run(*UP)
+    assert "2 approvals needed" in ran.err
+    assert "app" not in region.plane.hsms.users["first"]
+
+
+def test_a_new_user_who_cannot_log_in_is_not_reported_as_done(region):
+    def refuse_app(_, login, __):
+        if login.user == "app":
+            raise PinRefused("user app", "the cluster rejected the password")
+        return nullcontext()
+
+    region.plane.hsms.gate = refuse_app
+    ran = region.run(*UP)
+    assert "the password of app was set, but a login with it fails" in ran.err
+    assert ran.code == ExitCode.PARTIAL
+
+
+def test_no_user_is_added_while_the_host_misses_an_hsm(region):
+    complete_without_user(region)
     before_step(region, "add-user", region.plane.hsms.connected.pop)
     assert "not connected to all" in region.run(*UP).err
     assert "app" not in region.plane.hsms.users["first"]
