@@ -301,10 +301,6 @@ class UpHosts(Service):
         """Return why a host that seems free may still belong to another cluster; empty if nothing suggests it."""
         if host.is_configured:
             return ""
-        if host.name not in self._listed_names(cluster):
-            for key, table in self.context.cluster.items():
-                if host.name in (table.clients or ()):
-                    return f"the context gives it to {key}"
         has_other_ca = any(pem and not self.is_cluster_ca(pem, cluster) for pem in host.state.ca_files.values())
         return sign_of_use(host.state, cluster, has_other_ca=has_other_ca)
 
