@@ -367,11 +367,11 @@ def test_a_waiver_can_be_added_while_an_hsm_is_awaited(region: Region) -> None:
     region.check_complete()
 
 
-def test_a_new_ca_is_kept_when_the_command_is_run_again(region: Region) -> None:
+def test_a_new_ca_is_kept_when_the_command_is_run_again(region: Region, tmp_path_factory) -> None:
     passphrase = region.folder / "passphrase"
     passphrase.write_text("a long passphrase")
     passphrase.chmod(0o600)
-    key = region.folder / "ca.key"
+    key = tmp_path_factory.mktemp("ca") / "ca.key"
     new_ca = ("--ca-key-out", str(key), "--ca-passphrase-file", str(passphrase))
     name = region.by_hand()
     key.write_text("another key")

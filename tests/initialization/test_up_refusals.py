@@ -141,6 +141,12 @@ def new_ca_in(folder):
     return ("--ca-key-out", str(folder / "new.key"), "--ca-passphrase-file", str(passphrase))
 
 
+def test_a_new_key_in_the_state_folder_buys_nothing(region):
+    ran = region.run(*UP, *new_ca_in(region.folder))
+    assert "private keys are not kept in the state folder" in ran.err
+    assert not region.plane.held
+
+
 def with_real_csr(cluster):
     if not cluster.certificates.csr:
         return cluster

@@ -86,12 +86,9 @@ class NamedAuthorities(Service):
         from hsmctl.cluster.io.ca_signing import create_ca, matching_key
 
         self._check_software_ca_allowed(choice)
+        self._check_key_folder(choice)
         key = Path(choice.key)
         certificate = Path(choice.certificate)
-        if key.resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
-            raise UsageError(
-                f"--ca-key-out {key}", "private keys are not kept in the state folder", "choose another folder"
-            )
         if unfinished_ca and key.is_file():
             if not certificate.exists():
                 key_pem = _read_as_pem(choice.key, _read_pem_blocks).encode()
@@ -138,7 +135,8 @@ class NamedAuthorities(Service):
         Raises:
             Denied: as `open`, or the passphrase is wrong.
             Conflict: the key is not that of the certificate.
-            UsageError: there is no passphrase, or the token's host lacks python-pkcs11.
+            UsageError: there is no passphrase, a new key would be in the state folder, or the token's host lacks
+                python-pkcs11.
         """
         from hsmctl.cluster.io.ca_signing import matching_key
 
@@ -148,6 +146,7 @@ class NamedAuthorities(Service):
             return
         self._check_software_ca_allowed(choice)
         if choice.ca is CaKind.NEW:
+            self._check_key_folder(choice)
             self._passphrase(choice)
         else:
             key = _read_as_pem(choice.key, _read_pem_blocks).encode()
@@ -207,6 +206,11 @@ class NamedAuthorities(Service):
             read = make_passphrase_reader(lambda prompt: logins.secret(file, prompt, None))
             return read(replace(choice, passphrase_file=""))
         return make_passphrase_reader(lambda prompt: logins.secret_for_change(prompt, None))(choice)
+
+    def _check_key_folder(self, choice: CaChoice) -> None:
+        if Path(choice.key).resolve().is_relative_to(self.connection.settings.state_folder.resolve()):
+            why = "private keys are not kept in the state folder"
+            raise UsageError(f"--ca-key-out {choice.key}", why, "choose another folder")
 
     def _check_software_ca_allowed(self, choice: CaChoice) -> None:
         if self.context.protect and not choice.accepted:
