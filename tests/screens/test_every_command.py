@@ -207,7 +207,7 @@ OWN: dict[str, dict[str, tuple[str, Seen]]] = {
         **{each.name: ("", f"$ hsmctl --lab {' '.join(each.form)}") for each in BACKUP_FORMS},
         "retain_backup": ("", "Retain backup-"),
         "release_backup": ("", "Release backup-"),
-        "delete_backup": ("", "1 Delete backup-"),
+        "delete_backup": ("", "it is the newest READY backup"),
     },
     "hsm": {
         "check": ("", _checked),
