@@ -27,9 +27,17 @@ class DeletedClusters(Service):
     def report(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
         """Return what `named` does, and remember it for as long as it is asked for."""
         deleted = self.named(names, listed)
-        if deleted:
-            self.connection.rosters.add(deleted, self.clock.now(), deleted_in=self.account.caller().account)
+        if certain := [cluster for cluster in deleted if self._is_of_this_account(cluster, listed)]:
+            self.connection.rosters.add(certain, self.clock.now(), deleted_in=self.account.caller().account)
         return deleted
+
+    def _is_of_this_account(self, cluster: Cluster, listed: Sequence[Cluster]) -> bool:
+        """Return whether AWS has shown that. One that stands in for unread backups may exist in another account."""
+        if self.connection.rosters.of(cluster).deleted_in == self.account.caller().account:
+            return True
+        if any(other.cluster_id == cluster.cluster_id for other in listed):
+            return True
+        return any(backup.cluster_id == cluster.cluster_id for backup in self._read_backups() or ())
 
     def named(self, names: Iterable[str], listed: Sequence[Cluster]) -> list[Cluster]:
         """Return the newest deleted cluster for each name or id that no existing cluster has; one with backups wins.

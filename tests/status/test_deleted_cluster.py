@@ -365,6 +365,19 @@ def test_a_cluster_that_was_only_seen_does_not_count_as_deleted(reader):
     assert problems_in(metrics(reader)) == []
 
 
+def test_a_failed_search_for_backups_leaves_no_lasting_alarm_about_a_cluster_that_was_only_seen(reader):
+    def throttle(*_):
+        raise Unreachable("cloudhsm:DescribeBackups", "throttled")
+
+    reader.type("hsmctl config set cluster.orders.min_azs 2")
+    metrics(reader)
+    without_a_trace(reader)
+    reader.world.plane.backups = throttle
+    metrics(reader)
+    del reader.world.plane.backups
+    assert problems_in(metrics(reader)) == []
+
+
 @pytest.mark.parametrize("setting", [*SETTINGS, f"clusters {CLUSTER}"])
 def test_a_job_that_requires_keys_fails_for_it(reader, setting):
     reader.type(f"hsmctl config set {setting}")
