@@ -44,9 +44,11 @@ def named_as_certain(findings) -> set[str]:
 
 
 def follow(step: dict, codes=(0,)):
-    """Run a step as printed. Where it asks for the password of batch_cu, give the lab's file."""
-    line = step["command"].replace("secretsmanager:NAME", f"file:{Path('lab/secrets/batch_cu').absolute()}")
-    return hsmctl(line.removeprefix("hsmctl "), codes, operator=Operator({}, confirms=True))
+    """Run a step as printed. Where it asks for the password of batch_cu, give the lab's file, or type it."""
+    password_file = Path("lab/secrets/batch_cu").absolute()
+    line = step["command"].replace("secretsmanager:NAME", f"file:{password_file}")
+    operator = Operator({"": password_file.read_text().strip()}, confirms=True)
+    return hsmctl(line.removeprefix("hsmctl "), codes, operator=operator, seconds=45 * 60)
 
 
 def check_without_alarm(seconds: float) -> int:
