@@ -39,6 +39,13 @@ class Tally:
     wrong: list[str] = field(default_factory=list)
 
 
+def _names_with_two_issuers(certificates) -> set[x509.Name]:
+    """Such as that of a root beside its cross-certificate. Java takes either, so a warning is due."""
+    pairs = {(certificate.subject, certificate.issuer) for certificate in certificates}
+    counts = Counter(subject for subject, _ in pairs)
+    return {subject for subject, count in counts.items() if count > 1}
+
+
 class CaWalk:
     def __init__(self, world: ServiceWorld, seed: int) -> None:
         self.world = world
@@ -196,6 +203,7 @@ class CaWalk:
         chain = self._deliver("signer", delivery)
         ran = self._run("key cert import signer.pem --key signer --replace --chain")
         lost = before - self.token_verdicts()
+        has_namesake |= bool(_names_with_two_issuers(self._stored().values()) - _names_with_two_issuers(stored))
         if ran.code:
             lost = self._lost_by(chain, stored, before, "signer")
         needs_repair = self._judge(f"signer, {what}", [ran], lost, is_harmless=not has_namesake)
