@@ -111,8 +111,8 @@ BUGS = {
         "if operation.plan.noun not in _NOUNS:",
         "if True:",
         FALSE_PAGES,
-        "reach",
-        "is outdated",
+        "zones",
+        "all active HSMs are in",
     ),
     "a server's own fault is kept from the team": Bug(
         "state/rules/ownership.py",
