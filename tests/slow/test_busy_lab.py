@@ -12,7 +12,6 @@ from pathlib import Path
 import boto3
 import pytest
 from support.forked_runs import Operator, data, hsmctl
-from support.lab.live_lab import until
 from support.lab.rehearsal import rehearsal
 
 pytestmark = pytest.mark.slow
@@ -108,8 +107,9 @@ def test_the_loss_of_another_users_key_is_reported_within_30_minutes():
         faulty = data("hsm list", "[1].hsm_id")
         for _ in rounds(30, pause=30):
             assert failures(PASSED_OR_WARNING) == []
-        # The workload creates batch-master some time after the lab has started.
-        until(lambda: hsmctl(f"lab fault inject key-missing --hsm {faulty} --key batch-master", (0, 5)).code == 0)
+        # The workload creates batch-master at a random time after the lab has started.
+        injection = f"lab fault inject key-missing --hsm {faulty} --key batch-master"
+        assert any(hsmctl(injection, (0, 5)).code == 0 for _ in rounds(600, pause=5))
         for passed in rounds(30 * 60, pause=45):
             if findings := failures((1, *PASSED_OR_WARNING)):
                 log.info("reported after %.0f s", passed)
