@@ -212,7 +212,7 @@ def test_a_dry_run_says_which_key_it_has_not_opened(scene, says, tmp_path):
 
 @pytest.mark.parametrize(
     "scene",
-    [scene_of("cluster up", "--ca-key-out new.key"), scene_of("quorum delete", "--admin-key unused.key")],
+    [scene_of("cluster up", "--ca-key-out ../new.key"), scene_of("quorum delete", "--admin-key unused.key")],
     ids=str,
 )
 def test_a_dry_run_needs_no_file_that_the_real_run_does_not_need(scene, tmp_path):
