@@ -34,6 +34,7 @@ from hsmctl.sync.rules.evidence.cluster_evidence import (
     SyncSeverity,
 )
 from hsmctl.sync.rules.evidence.cluster_verdict import judge
+from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.observed import subjects_seen
 from hsmctl.sync.rules.listing.key_scope import UnlistedReason, UnlistedUser
 from hsmctl.sync.rules.verdict import SyncVerdict
@@ -141,6 +142,16 @@ def test_counts_hint_at_once_and_accuse_only_when_they_last() -> None:
         SyncSeverity.NOTE,
     )
     assert (stayed.verdict, stayed.findings[0].grade) == (SyncVerdict.NOT_IN_SYNC, Grade.INFERRED)
+
+
+def test_equal_counts_are_not_quoted_for_a_gap() -> None:
+    history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 10, "hsm-2": 10}}), KEY_METRIC)
+    assert history.describe_gaps({"hsm-1": 1}, "is") == "hsm-1 is about 1 behind"
+
+
+def test_counts_that_show_the_gap_are_quoted() -> None:
+    history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 9, "hsm-2": 10}}), KEY_METRIC)
+    assert history.describe_gaps({"hsm-1": 1}, "is") == "9 on hsm-1; 10 on hsm-2"
 
 
 def test_the_scope_says_what_was_not_seen() -> None:

@@ -14,7 +14,6 @@ from dataclasses import replace
 
 from hsmctl.base.command import Command
 from hsmctl.base.evidence import Grade
-from hsmctl.cluster.rules.count_gaps import describe_counts
 from hsmctl.cluster.rules.lasting_gaps import LastingGap
 from hsmctl.sync.rules.evidence.cluster_evidence import (
     KEY_METRIC,
@@ -55,7 +54,7 @@ def key_count_finding(evidence: ClusterEvidence, history: CountHistory, locator:
     """
     unexplained_gaps = {hsm_id: gap for hsm_id, gap in history.trend.lasting.items() if not locator.explains(gap)}
     if _is_too_early(evidence, unexplained_gaps):
-        return _undecided_gap_finding(evidence, KEY_METRIC, unexplained_gaps)
+        return _undecided_gap_finding(evidence, KEY_METRIC, history, unexplained_gaps)
     if unexplained_gaps:
         return _lasting_gap_finding(evidence, KEY_METRIC, history, unexplained_gaps)
     largest_ignored_gap = max(len(evidence.missing_keys), history.trend.smallest - 1)
@@ -70,7 +69,7 @@ def user_count_finding(evidence: ClusterEvidence) -> SyncFinding | None:
         return None
     history = CountHistory(evidence, USER_METRIC)
     if _is_too_early(evidence, history.trend.lasting):
-        return _undecided_gap_finding(evidence, USER_METRIC, history.trend.lasting)
+        return _undecided_gap_finding(evidence, USER_METRIC, history, history.trend.lasting)
     if history.trend.lasting:
         return _lasting_gap_finding(evidence, USER_METRIC, history, history.trend.lasting)
     if history.latest_gaps:
@@ -87,8 +86,11 @@ def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> 
     return bool(gaps) and evidence.copies_take_time and all(gap.is_young for gap in gaps.values())
 
 
-def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping[str, LastingGap]) -> SyncFinding:
-    finding = _base_finding(evidence, metric, describe_counts(evidence.counts[metric]), SyncSeverity.UNSEEN)
+def _undecided_gap_finding(
+    evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
+) -> SyncFinding:
+    sizes = {hsm_id: gap.size for hsm_id, gap in gaps.items()}
+    finding = _base_finding(evidence, metric, history.describe_gaps(sizes, "is"), SyncSeverity.UNSEEN)
     return replace(
         finding,
         headline=f"{finding.headline}; CloudWatch has less than 15 minutes of counts, so a copy may be in progress",
@@ -101,18 +103,10 @@ def _undecided_gap_finding(evidence: ClusterEvidence, metric: str, gaps: Mapping
 def _lasting_gap_finding(
     evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
 ) -> SyncFinding:
-    """Return the finding that fails the check for these gaps, which are by HSM id.
-
-    It quotes the latest counts only if they show exactly these gaps. Otherwise they would contradict the finding, so it
-    says about how far each HSM stays behind.
-    """
+    """Return the finding that fails the check for these gaps, which are by HSM id."""
     sizes = {hsm_id: gap.size for hsm_id, gap in sorted(gaps.items())}
-    if sizes == history.latest_gaps:
-        says = describe_counts(evidence.counts[metric])
-    else:
-        says = "; ".join(f"{hsm_id} stays about {size:,} behind" for hsm_id, size in sizes.items())
     return replace(
-        _base_finding(evidence, metric, says, SyncSeverity.DRIFT),
+        _base_finding(evidence, metric, history.describe_gaps(sizes, "stays"), SyncSeverity.DRIFT),
         cause=LASTING_GAP,
         hsms=tuple(sizes),
         since=min(gap.since for gap in gaps.values()),
@@ -120,7 +114,7 @@ def _lasting_gap_finding(
 
 
 def _recent_gap_finding(evidence: ClusterEvidence, metric: str, history: CountHistory) -> SyncFinding:
-    finding = _base_finding(evidence, metric, describe_counts(evidence.counts[metric]), SyncSeverity.NOTE)
+    finding = _base_finding(evidence, metric, history.describe_gaps(history.latest_gaps, "is"), SyncSeverity.NOTE)
     last_minute = history.last_minute()
     return replace(
         finding,

@@ -7,6 +7,7 @@ user, and to report losses that no listing shows.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from hsmctl.cluster.rules.count_gaps import (
@@ -15,6 +16,7 @@ from hsmctl.cluster.rules.count_gaps import (
     common_minutes,
     count_gaps,
     counts_by_minute,
+    describe_counts,
     gaps_to_highest,
     is_quiet,
 )
@@ -34,6 +36,7 @@ class CountHistory:
 
     def __init__(self, evidence: ClusterEvidence, metric: str) -> None:
         self._evidence = evidence
+        self._metric = metric
         self._latest = evidence.counts.get(metric, {})
         self._has_series = metric in evidence.series
         counts = counts_by_minute(evidence.series.get(metric, {}), evidence.active)
@@ -61,6 +64,16 @@ class CountHistory:
             if now is None or not self._counts or not all(self._counts.values()):
                 return {}
             return {hsm_id: gap.size for hsm_id, gap in present_gaps(self._counts, now) if gap.size}
+        return self._gaps_in_newest_counts
+
+    def describe_gaps(self, gaps: Mapping[str, int], verb: str) -> str:
+        """Quote the newest counts if they show exactly these gaps; otherwise say about how far each HSM is behind."""
+        if self._latest and gaps == self._gaps_in_newest_counts:
+            return describe_counts(self._evidence.counts[self._metric])
+        return "; ".join(f"{hsm_id} {verb} about {size:,} behind" for hsm_id, size in sorted(gaps.items()))
+
+    @property
+    def _gaps_in_newest_counts(self) -> dict[str, int]:
         return {hsm_id: gap for hsm_id, gap in gaps_to_highest(self._latest).items() if gap}
 
     @property
