@@ -14,7 +14,7 @@ from hsmctl.aws.cluster import Cluster
 from hsmctl.screens.frame import hold
 from hsmctl.screens.frame.base_screen import BaseScreen
 from hsmctl.screens.state.commands.command import UiCommand
-from hsmctl.screens.state.commands.command_list import BACKUPS, OVERVIEW, TABS, TOKENS
+from hsmctl.screens.state.commands.command_list import BACKUPS, FLEET, OVERVIEW, TABS, TOKENS
 from hsmctl.screens.state.facts.sync_check import SyncCheck
 from hsmctl.screens.state.session.context_session import ContextSession, ShownToken
 from hsmctl.screens.state.words.short_names import cluster_name
@@ -75,6 +75,16 @@ class ClusterOrTokenScreen(BaseScreen):
         if self.opened_by in visible_tabs:
             return crumbs
         return (*crumbs, *super().crumbs)
+
+    def tick(self) -> None:
+        """Also leave a cluster that has been deleted, as soon as no window or command line is open."""
+        super().tick()
+        subject = self._subject
+        if not isinstance(subject, Cluster) or subject.cluster_id not in self.session.fleet.deleted_ids:
+            return
+        if self.app.screen is self and not self.query("CommandLine"):
+            self.warn(f"the cluster {cluster_name(subject)} has been deleted")
+            self.hsmctl_app.go(FLEET.name, None)
 
     async def action_hold(self, reason: str = "") -> None:
         """Hold the cluster: refuse to delete anything from it."""

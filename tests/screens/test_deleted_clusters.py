@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from support.screens.stage import opened
-from support.world import CLUSTER, NOW, World, aws_context
+from support.world import CLUSTER, HSMS, NOW, World, aws_context
 
 from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
@@ -63,6 +63,51 @@ async def test_it_marks_no_tab_of_another_cluster():
         await stage.pilot.press("enter")
         await stage.sees_line("2 HSMs", "More ×")
         assert "HSMs ×" not in stage.text
+
+
+async def delete_open_cluster(stage, world):
+    held = world.plane.held
+    held[CLUSTER] = replace(held[CLUSTER], state=ClusterState.DELETED, hsms=())
+    await stage.app.session.look()
+
+
+@pytest.mark.parametrize("tab", ["overview", "sync"])
+async def test_the_screens_of_a_cluster_close_when_it_is_deleted(tab):
+    world = World()
+    async with opened(world, aws_context(), (100, 30)) as stage:
+        await stage.sees(HSMS[0])
+        await stage.enter(tab)
+        await stage.sees("1 Overview")
+        await delete_open_cluster(stage, world)
+        await stage.sees("has been deleted", "No cluster in account")
+
+
+@pytest.mark.parametrize("key", ["question_mark", "colon"])
+async def test_they_stay_while_a_window_or_the_command_line_is_open(key):
+    world = World()
+    async with opened(world, aws_context(), (100, 30)) as stage:
+        await stage.sees(HSMS[0])
+        await stage.enter("overview")
+        await stage.sees("1 Overview")
+        overview = stage.app.screen
+        await stage.pilot.press(key)
+        await stage.until(lambda: stage.app.screen.is_modal or overview.query("CommandLine"), key)
+        await delete_open_cluster(stage, world)
+        overview.tick()
+        assert stage.app.current_screen is overview
+        await stage.pilot.press("escape")
+        await stage.sees("has been deleted")
+
+
+async def test_a_cluster_that_is_listed_again_is_not_deleted():
+    world = World()
+    session = await session_of(world)
+    cluster = world.plane.held.pop(CLUSTER)
+    await session.look()
+    assert session.fleet.deleted_ids == {CLUSTER}
+    world.plane.held[CLUSTER] = cluster
+    await session.look()
+    assert not session.fleet.deleted_ids
 
 
 @pytest.mark.parametrize("settings", [SECTION, {"clusters": (CLUSTER, OTHER)}], ids=["section", "id"])

@@ -84,6 +84,8 @@ class FleetState(NamedTuple):
     """Interrupted operations and the leftovers of restore tests, whether or not they have a cluster."""
     deleted: tuple[Problem, ...] = ()
     """The deleted clusters that the settings still name; `location` has the name of each."""
+    deleted_ids: frozenset[str] = frozenset()
+    """The clusters that AWS has listed since the UI opened, and lists no more."""
     runs: tuple[RunningChange, ...] = ()
     """The changes that were started in this UI, oldest first."""
     finished_elsewhere: frozenset[str] | None = None
