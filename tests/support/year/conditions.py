@@ -44,6 +44,7 @@ def conditions_of(year, cluster):
         trouble(lambda: team.has_old_password, *CHECKS, can_be_checked=lambda: can_be_listed(year, cluster)),
         side_effect(is_small, *CHECKS, "hsm", "zones", "reach", proof_after=next_counts),
         side_effect(lambda: operator.has_grown(cluster), "operation"),
+        side_effect(lambda: cluster in operator.enlarged_clusters, name="one HSM too many"),
         side_effect(lambda: bool(operator.open_operations(cluster)), "operation"),
         side_effect(lambda: cluster.cluster_id in operator.held_ids, "hold"),
         outdated(used_host, *CHECKS),

@@ -87,7 +87,7 @@ class Operator:
         self._targets = {}
         """The cluster of each operation."""
         self._sizes_before_advice = {}
-        self._enlarged_clusters = set()
+        self.enlarged_clusters = set()
         """Those whose last change of HSMs was a pasted `hsm add`. hsmctl does not know their usual size."""
         self.bought_ids = set()
         """The HSMs that pasted commands have bought."""
@@ -110,8 +110,7 @@ class Operator:
 
     def has_grown(self, cluster):
         """Whether hsmctl's advice has made the cluster bigger than it was."""
-        is_bigger = self._year.size_of(cluster) > min(self._sizes_before_advice.get(cluster, [NEVER]))
-        return is_bigger or cluster in self._enlarged_clusters
+        return self._year.size_of(cluster) > min(self._sizes_before_advice.get(cluster, [NEVER]))
 
     def surplus(self, cluster):
         """How many more HSMs the cluster has than before hsmctl's advice, and than it should have."""
@@ -127,7 +126,7 @@ class Operator:
         self._cluster = cluster
         ran = (machine or self.laptop).run(line)
         if line.startswith(("hsm remove", "hsm replace", "cluster scale")) and not ran.code:
-            self._enlarged_clusters.discard(cluster)
+            self.enlarged_clusters.discard(cluster)
         self.running_line = ""
         year.cloud.mishaps = Mishaps()
         if is_change:
@@ -262,7 +261,7 @@ class Operator:
             line = re.sub(r" (REASON|TEXT)\b", " accepted", fresh[0])
             ran = self.run(line, cluster, None if needs_other_machine else machine)
             if line.startswith("hsm add") and not ran.code:
-                self._enlarged_clusters.add(cluster)
+                self.enlarged_clusters.add(cluster)
             year.events["pasted commands"] += 1
             year.monitors.sleep(MINUTE)
             self.bought_ids |= (

@@ -55,7 +55,7 @@ class Trouble:
     cluster: TrueCluster
     lasts: Callable[[], bool]
     name: str = ""
-    """The key, user, HSM or host. Each page that has it is explained."""
+    """The key, user, HSM or host, or the words of one finding. Each page that has it is explained."""
     topics: frozenset[str] = frozenset()
     """The topics of the pages that it causes without being named."""
     can_be_checked: Callable[[], bool] = lambda: True
