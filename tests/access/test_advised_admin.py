@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import ADMIN_PASSWORD, Stored
+from support.key.clones import report_of
 from support.world import CLUSTER, HSMS, World, lab_context
 
 from hsmctl.base.errors import ExitCode
 from hsmctl.base.secret import Source, SourceKind
-from hsmctl.host.rules.reported import ReportedKey
 
 LABEL = "db-kek-001"
 KNOWS_BOB = replace(lab_context(), passwords={"bob": Source(SourceKind.PROMPT)})
@@ -26,15 +26,7 @@ def world():
     for hsm_id in HSMS[1:]:
         cluster.users[hsm_id]["carol"] = Stored("crypto-user", "her password")
     key = next(key for key in world.keys if key.identity.label == LABEL.encode())
-    report = ReportedKey(
-        reference="0x00000000000027c1",
-        label=LABEL,
-        object_class="secret-key",
-        coverage="full",
-        owners={"crypto_user": "full"},
-        use_quorum=0,
-        attributes={"class": "secret-key", "label": LABEL, "id": f"0x{key.identity.key_id.hex()}"},
-    )
+    report = report_of(key, "0x00000000000027c1")
     cluster.keys = (report,)
     return world
 

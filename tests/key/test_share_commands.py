@@ -11,6 +11,7 @@ import pytest
 from support.command_run import hsmctl
 from support.host.memory_clients import MemoryConsoles
 from support.key.clones import key as reported_key
+from support.key.clones import report_of
 from support.world import CLUSTER, HSMS, World, aes, aws_context
 
 from hsmctl.app.plan_secrets import PlanSecrets
@@ -44,15 +45,7 @@ def cluster(*, approvers: bool = False, **changes: Any) -> World:
     key = next(each for each in world.keys if each.identity.label == LABEL.encode())
     for users in world.consoles.cluster.users.values():
         users.update(dict.fromkeys(("crypto_user", "bob", "carol"), replace(users["crypto_user"], quorum=approvers)))
-    report = ReportedKey(
-        reference=REFERENCE,
-        label=LABEL,
-        object_class="secret-key",
-        coverage="full",
-        owners={"crypto_user": "full"},
-        use_quorum=0,
-        attributes={"class": "secret-key", "label": LABEL, "id": f"0x{key.identity.key_id.hex()}"},
-    )
+    report = report_of(key, REFERENCE)
     world.consoles.cluster.keys = (replace(report, **changes),)
     return world
 

@@ -17,10 +17,25 @@ from hsmctl.base.errors import Partial, Unreachable
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import Role
 from hsmctl.token.login import Login
+from hsmctl.token.rules.key import Key
 
 AWAY = ("127.17.1.10", "127.17.2.10", "127.17.3.10")
 CLONE = "cluster-b2b3c4d5e6f"
 ME = "crypto_user"
+
+
+def report_of(listed: Key, reference: str) -> ReportedKey:
+    """What cloudhsm-cli reports about a secret key of a `World`."""
+    label = listed.identity.label.decode()
+    return ReportedKey(
+        reference=reference,
+        label=label,
+        object_class="secret-key",
+        coverage="full",
+        owners={ME: "full"},
+        use_quorum=0,
+        attributes={"class": "secret-key", "label": label, "id": f"0x{listed.identity.key_id.hex()}"},
+    )
 
 
 def key(number: int, label: str, owner: str = ME, shared: str = "", **more: object) -> ReportedKey:
