@@ -8,6 +8,7 @@ from acceptance_run.answer_steps import connected_hsms
 from acceptance_run.errors import ConnectionLost, StepFailed
 from acceptance_run.key_steps import judge_ml_dsa_refusal
 from acceptance_run.trial import CLIENT, USER, Trial, command_failure, reports_outage
+from hsmctl.app.assumptions.cli import ONLY_SINGLE_COMMAND_REFUSED
 
 
 def check_sync(trial: Trial) -> None:
@@ -59,5 +60,5 @@ def run_doctor(trial: Trial) -> None:
 
 def _allow_working_password(trial: Trial) -> None:
     """Follow `doctor`'s advice if only a single command was refused the password. hsmctl would not log in again."""
-    if any("that the interactive mode accepts" in item.says for item in trial.findings.evidence["cli-single"]):
+    if any(item.says == ONLY_SINGLE_COMMAND_REFUSED for item in trial.findings.evidence["cli-single"]):
         trial.hsmctl(f"login reset {USER}")

@@ -39,6 +39,7 @@ from hsmctl.sync.rules.listing.key_listing import ClusterKeyListing
 from hsmctl.token.rules.hsm_types import CURRENT_TYPE, type_named
 from hsmctl.token.rules.key import ObjectClass
 
+ONLY_SINGLE_COMMAND_REFUSED = "a single command was refused a password that the interactive mode accepts"
 _USER_LIST = "user list"
 _KEY_LIST = "key list"
 _WITHOUT_LOGIN = (
@@ -165,8 +166,7 @@ class CliAssumptions:
                         has_logged_in = True
         except PinRefused as error:
             fix = BUG_REPORT + "; then allow the password again: " + Command("login reset", cluster=None)
-            says = "a single command was refused a password that the interactive mode accepts"
-            return Tested(FindingLevel.BAD, says, fix, str(error))
+            return Tested(FindingLevel.BAD, ONLY_SINGLE_COMMAND_REFUSED, fix, str(error))
         except HsmctlError as error:
             if not any(record.is_refused for record in transcript.records.values()):
                 raise
