@@ -170,3 +170,18 @@ def test_a_pem_file_is_no_secret_key():
 def test_a_file_of_other_text_does_not_become_a_key(encoding, why):
     with pytest.raises(UsageError, match=why):
         secret_bytes(b"no key!", encoding, (16, 32))
+
+
+@pytest.mark.parametrize("value", ["000dc192c907617129c3b52f9a5b24a2", "0a00456502a75334f247ceabcc3746c9"])
+def test_random_bytes_that_begin_like_utf_16_are_the_key(value):
+    assert secret_bytes(bytes.fromhex(value), "auto", (16, 32)) == bytes.fromhex(value)
+
+
+@pytest.mark.parametrize(
+    "data",
+    ["\ufeffпароль\n".encode("utf-16-le"), "aпароль\n".encode("utf-16-le"), "пароль\n\0".encode()],
+    ids=["byte-order mark", "two zero bytes", "UTF-8"],
+)
+def test_a_line_with_few_zero_bytes_is_still_text(data):
+    with pytest.raises(UsageError, match="text with a newline"):
+        secret_bytes(data, "auto")

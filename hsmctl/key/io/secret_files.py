@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from hsmctl.base.errors import UsageError
 from hsmctl.base.pem import from_base64, from_hex, text_of
-from hsmctl.base.text_file import decode_text
+from hsmctl.base.text_file import decode_text, encoding_of
 
 _MIN_ENCODED_KEY_BYTES = 16
 """Text that decodes to at least this many bytes is probably an encoded key, not a word."""
@@ -81,6 +81,9 @@ def _detect_and_decode(data: bytes, text: str, lengths: Sequence[int]) -> bytes:
 
 def _is_line_of_text(data: bytes) -> bool:
     """Recognize what an editor has saved, also in Latin-1. Of random bytes, about half are no UTF-8."""
+    mark, encoding = encoding_of(data)
+    if encoding != "utf-8" and not mark and data.count(0) == 1:  # most random bytes are legible as UTF-16
+        return False
     text = text_of(data)
     characters = "".join(text.split())
     is_legible = characters.isprintable() and 5 * characters.count("\N{REPLACEMENT CHARACTER}") < len(characters)
