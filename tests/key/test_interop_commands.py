@@ -6,6 +6,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -184,7 +185,9 @@ def test_wrapped_keys_are_exchanged_with_other_programs(world: TokenWorld) -> No
     [("aes-kw", "-id-aes256-wrap", "A6" * 8), ("aes-kwp", "-id-aes256-wrap-pad", "A65959A6")],
 )
 def test_openssl_and_hsmctl_wrap_in_the_same_format(world: TokenWorld, algorithm: str, cipher: str, iv: str) -> None:
-    kek, value, here = os.urandom(32), os.urandom(32), ("--on", "shared")
+    kek = sha256(f"{algorithm} kek".encode()).digest()
+    value = sha256(f"{algorithm} value".encode()).digest()
+    here = ("--on", "shared")
     for name, data in (("kek", kek), ("value", value)):
         (world.folder / f"{algorithm}-{name}").write_bytes(data)
     world.ok("key", "import", f"{algorithm}-kek", "--kind", "aes", "--label", f"{algorithm}-kek", "--for", "kek", *here)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from hashlib import sha256
 from pathlib import Path
 
 from support.forked_runs import ANY, hsmctl, require, shell
@@ -24,7 +25,8 @@ FILES = {
     "x25519": "X25519",
 }
 CURVES = [name for name, how in FILES.items() if how.startswith("EC ")]
-SECRET, KEK = os.urandom(32), os.urandom(32)
+SECRET = sha256(b"secret").digest()
+KEK = sha256(b"kek").digest()
 OAEP = "-pkeyopt rsa_padding_mode:oaep -pkeyopt rsa_oaep_md:{0} -pkeyopt rsa_mgf1_md:{1}"
 
 
