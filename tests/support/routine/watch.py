@@ -18,6 +18,7 @@ from support.world import CLUSTER, HSMS
 from hsmctl.base.errors import ExitCode
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.state.settings.followed_settings import read_saved_context
 
 EXPORTER = "metrics write hsmctl.prom --sync-every 5m --require-keys"
 """The line of `metrics unit`. The alert rules fire on the levels that it writes."""
@@ -56,6 +57,7 @@ class Watch:
         self._seen = ""
         self._seen_at = 0.0
         self._ui = ContextSession(world.hsmctl(folder=world.folder / machine), lambda _: None)
+        self._follow_settings()
         self._has_baseline = saves_baseline and bool(world.orders.hsms)
         if self._has_baseline:
             saved = world.type("sync check orders --save-baseline keys.json", machine)
@@ -118,7 +120,12 @@ class Watch:
             return Ran(1, "\n".join(raised), ran.err)
         return ran
 
+    def _follow_settings(self) -> None:
+        """The app does that before each refresh."""
+        self._ui.follow_settings(read_saved_context(self._world.folder / "config.toml", "prod"))
+
     async def _read_ui(self) -> Ran:
+        self._follow_settings()
         await self._ui.look()
         await self._ui.refresh_status(afresh=True)
         alarms = [problem.says for problem in SessionGroup([self._ui]).problems if problem.severity.exit_code]
