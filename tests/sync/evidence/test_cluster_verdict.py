@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 from hypothesis import given
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 from support.sample_cluster import NOW, three_hsms
 from support.sync.counts import lasting
 
+from hsmctl.aws.metrics import Sample
 from hsmctl.base.evidence import Grade
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.cluster.rules.count_gaps import describe_counts
@@ -152,6 +154,22 @@ def test_equal_counts_are_not_quoted_for_a_gap() -> None:
 def test_counts_that_show_the_gap_are_quoted() -> None:
     history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 9, "hsm-2": 10}}), KEY_METRIC)
     assert history.describe_gaps({"hsm-1": 1}, "is") == "9 on hsm-1; 10 on hsm-2"
+
+
+def test_a_small_gap_in_a_short_history_does_not_hide_a_large_new_one() -> None:
+    counts = {"hsm-1": [500] * 10, "hsm-2": [499] * 10, "hsm-3": [500] * 6 + [100] * 4}
+    series = {
+        hsm_id: [Sample(NOW - timedelta(minutes=10 - minute), count) for minute, count in enumerate(values)]
+        for hsm_id, values in counts.items()
+    }
+    evidence = ClusterEvidence(
+        cluster_id="cluster-a",
+        active=tuple(counts),
+        at=NOW,
+        counts={KEY_METRIC: {hsm_id: values[-1] for hsm_id, values in counts.items()}},
+        series={KEY_METRIC: series},
+    )
+    assert "100 on hsm-3; 499 on hsm-2; 500 on hsm-1" in judge(evidence).findings[0].headline
 
 
 def test_the_scope_says_what_was_not_seen() -> None:

@@ -89,7 +89,7 @@ def _is_too_early(evidence: ClusterEvidence, gaps: Mapping[str, LastingGap]) -> 
 def _undecided_gap_finding(
     evidence: ClusterEvidence, metric: str, history: CountHistory, gaps: Mapping[str, LastingGap]
 ) -> SyncFinding:
-    sizes = {hsm_id: gap.size for hsm_id, gap in gaps.items()}
+    sizes = history.latest_gaps or {hsm_id: gap.size for hsm_id, gap in gaps.items()}
     finding = _base_finding(evidence, metric, history.describe_gaps(sizes, "is"), SyncSeverity.UNSEEN)
     return replace(
         finding,
