@@ -77,12 +77,13 @@ class ClusterOrTokenScreen(BaseScreen):
         return (*crumbs, *super().crumbs)
 
     def tick(self) -> None:
-        """Also leave a cluster that has been deleted, as soon as no window or command line is open."""
+        """Also leave a cluster that has been deleted, as soon as no window is open and the user is not typing."""
         super().tick()
         subject = self._subject
         if not isinstance(subject, Cluster) or subject.cluster_id not in self.session.fleet.deleted_ids:
             return
-        if self.app.screen is self and not self.query("CommandLine"):
+        types_filter = any(line.has_focus_within for line in self.query("FilterLine"))
+        if self.app.screen is self and not self.query("CommandLine") and not types_filter:
             self.warn(f"the cluster {cluster_name(subject)} has been deleted")
             self.hsmctl_app.go(FLEET.name, None)
 

@@ -99,6 +99,32 @@ async def test_they_stay_while_a_window_or_the_command_line_is_open(key):
         await stage.sees("has been deleted")
 
 
+async def test_they_stay_until_the_user_has_typed_a_filter():
+    world = World()
+    async with opened(world, aws_context(), (100, 30)) as stage:
+        await stage.sees(HSMS[0])
+        await stage.enter("hsms")
+        await stage.sees("1 Overview")
+        hsms = stage.app.screen
+        await stage.pilot.press("slash", "h")
+        await stage.until(lambda: any(line.has_focus_within for line in hsms.query("FilterLine")), "the filter")
+        await delete_open_cluster(stage, world)
+        hsms.tick()
+        await stage.settle()
+        assert stage.app.current_screen is hsms
+        await stage.pilot.press("enter")
+        await stage.sees("has been deleted")
+
+
+async def test_a_cluster_that_was_listed_in_another_account_is_not_deleted():
+    world = World()
+    session = await session_of(world)
+    session.fleet = session.fleet._replace(account="222222222222")
+    del world.plane.held[CLUSTER]
+    await session.look()
+    assert not session.fleet.deleted_ids
+
+
 async def test_a_cluster_that_is_listed_again_is_not_deleted():
     world = World()
     session = await session_of(world)

@@ -433,7 +433,8 @@ class ContextSession:
             # The last error was not just a missing answer, so the credentials may have been renewed.
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
                 self._reread_after_sign_in()
-            known_ids = self.fleet.deleted_ids | self._cluster_ids()
+            is_same_account = account == self.fleet.account  # renewed credentials can be another account's
+            known_ids = self.fleet.deleted_ids | self._cluster_ids() if is_same_account else frozenset()
             deleted_ids = known_ids - {cluster.cluster_id for cluster in clusters}
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
             self._set_fleet(fleet._replace(deleted_ids=deleted_ids, read_at=asked_at, slow_seconds=slow_seconds))
