@@ -10,9 +10,8 @@ from pathlib import Path
 from textwrap import dedent
 
 import pytest
+from support.host.sshd import prepared, running
 from support.listeners import is_listening
-
-from hsmctl.lab.client.host import reserve_port
 
 TESTS = Path(__file__).parent
 ENVIRONMENT = {"PATH": os.defpath, "PYTHONPATH": str(TESTS), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -140,9 +139,9 @@ def test_a_server_is_not_ready_before_it_listens(tmp_path):
         assert is_listening(path)
 
 
-def test_a_port_is_kept_for_the_server_that_is_to_use_it():
-    address = ("127.0.0.1", reserve_port())
-    with socket.socket() as other_program, pytest.raises(OSError, match="already in use"):
-        other_program.bind(address)
-    with socket.create_server(address) as server:
-        assert server.getsockname() == address
+def test_no_other_server_gets_the_port_of_a_prepared_sshd(tmp_path):
+    server = prepared(tmp_path)
+    with pytest.raises(OSError, match="already in use"):
+        socket.create_server(("127.0.0.1", server.port))
+    with running(server), socket.create_connection(("127.0.0.1", server.port)) as client:
+        assert client.recv(4) == b"SSH-"

@@ -431,7 +431,7 @@ def test_a_host_its_jump_host_cannot_reach_is_named(server: Sshd, tmp_path: Path
 def test_a_proxy_command_is_the_connection(tmp_path: Path) -> None:
     server = prepared(tmp_path / "server")
     command = f"/usr/sbin/sshd -i -f {server.server_config()}"
-    with connected(tmp_path, server, f"ProxyCommand {command}") as host:
+    with server.listener, connected(tmp_path, server, f"ProxyCommand {command}") as host:
         assert host.run(["echo", "there"], b"", soon()).stdout == b"there\n"
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import socket
 import sys
 import time
 from collections.abc import Iterator
@@ -327,8 +328,9 @@ class TestNode(TokensContract):
                 pass
 
     def test_a_closed_port_is_unreachable(self, world: NodeWorld) -> None:
-        replica = world.replica()
-        world.end()
         tokens = Tokens(FixedClock(), world.folder, world.authority.path)
-        with pytest.raises(Unreachable, match="refused"), tokens.open(replica, LOGIN, time.monotonic() + PATIENCE):
-            pass
+        with socket.socket() as closed_port:
+            closed_port.bind(("127.0.0.1", 0))
+            replica = Replica(name="hsm-1", address=f"tls:127.0.0.1:{closed_port.getsockname()[1]}")
+            with pytest.raises(Unreachable, match="refused"), tokens.open(replica, LOGIN, time.monotonic() + PATIENCE):
+                pass

@@ -1,19 +1,24 @@
-"""A client host for tests: OpenSSH's sshd on the loopback interface, with its own keys, configuration and port."""
+"""A client host for tests: OpenSSH's sshd on the loopback interface, with its own keys, configuration and port.
+
+The test owns the port from first to last, and sshd gets only its connections. If sshd bound the port itself, another
+program could take it first.
+"""
 
 from __future__ import annotations
 
 import getpass
 import os
+import socket
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from support.host import inetd
 from support.listeners import is_listening
-
-from hsmctl.lab.client.host import reserve_port
 
 SSHD = "/usr/sbin/sshd"
 USER = getpass.getuser()
@@ -37,14 +42,16 @@ class Sshd:
     """A server, with the client's files for it."""
 
     folder: Path
-    port: int
+    listener: socket.socket
     host_key: Path
     user_key: Path
     extra: tuple[str, ...] = ()
+    port: int = field(init=False)
     known_hosts: Path = field(init=False)
     authorized_keys: Path = field(init=False)
 
     def __post_init__(self) -> None:
+        self.port = self.listener.getsockname()[1]
         self.known_hosts = self.folder / "known_hosts"
         self.authorized_keys = self.folder / "authorized_keys"
         self.authorized_keys.write_text(public(self.user_key) + "\n")
@@ -80,11 +87,9 @@ class Sshd:
         path = self.folder / "sshd_config"
         lines = (
             *self.extra,  # first, because sshd uses the first value of an option
-            f"ListenAddress {self.name}",
             f"HostKey {self.host_key}",
             f"AuthorizedKeysFile {self.authorized_keys}",
             "KexAlgorithms -sntrup*",  # slow, and the first choice of ssh
-            "PidFile none",
             "UsePAM no",
             "StrictModes no",
             "PasswordAuthentication no",
@@ -97,37 +102,30 @@ class Sshd:
 
 
 def prepared(folder: Path, *extra: str) -> Sshd:
-    """Prepare a server without starting it. `extra` are lines of its configuration."""
+    """Prepare a server, whose port refuses connections until it runs. `extra` are lines of its configuration."""
     folder.mkdir(parents=True, exist_ok=True)
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)  # sshd needs it if root starts it
-    return Sshd(folder, reserve_port(), make_key(folder / "host"), make_key(folder / "user"), extra)
+    listener = socket.socket()
+    listener.bind(("127.0.0.1", 0))
+    return Sshd(folder, listener, make_key(folder / "host"), make_key(folder / "user"), extra)
 
 
 @contextmanager
 def running(server: Sshd) -> Iterator[Sshd]:
-    """Write the configuration, start the server and wait until it listens."""
-    command = [SSHD, "-D", "-e", "-f", str(server.server_config())]
-    with (server.folder / "log").open("w") as log:
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+    """Write the configuration and serve connections; afterwards the port is given up."""
+    command = [sys.executable, "-I", "-S", inetd.__file__, SSHD, "-i", "-e", "-f", str(server.server_config())]
+    with server.listener, (server.folder / "log").open("a") as log:
+        server.listener.listen()
+        process = subprocess.Popen(command, stdin=server.listener, stdout=log, stderr=log)
     try:
-        _wait_until_listening(server, process)
         yield server
     except Exception as error:
-        error.add_note(f"sshd has the exit code {process.poll()}, and has logged:\n{server.log}")
+        error.add_note(f"sshd has logged:\n{server.log}")
         raise
     finally:
         process.terminate()
         process.wait()
-
-
-def _wait_until_listening(server: Sshd, process: subprocess.Popen[bytes]) -> None:
-    """Wait for the server's own word: a connection to its port would not show who has taken it."""
-    deadline = time.monotonic() + 30
-    while "Server listening on" not in server.log:
-        assert process.poll() is None, "sshd has ended"
-        assert time.monotonic() < deadline, "sshd does not listen"
-        time.sleep(0.01)
 
 
 @contextmanager
