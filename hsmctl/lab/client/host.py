@@ -30,6 +30,9 @@ from hsmctl.lab.slow_profile import SlowProfile
 
 ADDRESS = "127.0.0.1"
 _START_SECONDS = 5.0
+_FURTHER_PORTS = 3
+_LISTENING = "Server listening on"
+_PORT_TAKEN = "Cannot bind any address"
 
 _log = logging.getLogger(__name__)
 
@@ -95,11 +98,30 @@ class EmulatedHost:
         self._process = None
 
     def _start(self) -> None:
+        """Start the sshd, preferably on its previous port, because known_hosts and users refer to that.
+
+        Only sshd's own attempt shows that a port is free: another program can take it after any test of ours.
+        """
         if self.state != "dead":
             return
-        self.port = self._free_port()
+        port_file = self.folder / "port"
+        self.port = int(port_file.read_text()) if port_file.exists() else _unused_port()
+        output = self._launch()
+        for _ in range(_FURTHER_PORTS):
+            if _PORT_TAKEN not in output:
+                break
+            self.port = _unused_port()
+            output = self._launch()
+        write_private(port_file, str(self.port).encode())
+        if _LISTENING not in output:
+            _log.error("sshd of the client host did not start: %s", output[-500:])
+
+    def _launch(self) -> str:
+        """Start an sshd, and return its output once it listens, has ended or has taken too long."""
         command = self._configure()
-        with (self.folder / "log").open("ab") as log:
+        log_file = self.folder / "log"
+        with log_file.open("ab") as log:
+            earlier_bytes = log.tell()
             self._process = subprocess.Popen(  # noqa: S603 - words of our own
                 [*command, "-D"],
                 stdin=subprocess.DEVNULL,
@@ -107,19 +129,13 @@ class EmulatedHost:
                 stderr=log,
             )
         write_private(self.folder / PID_FILE, str(self._process.pid).encode())
-        if not self._wait_until_listening():
-            _log.error("sshd of the client host did not start: %s", (self.folder / "log").read_text()[-500:])
-
-    def _free_port(self) -> int:
-        """Reserve a port, preferably the previous one, because known_hosts and users refer to it."""
-        file = self.folder / "port"
-        previous_port = int(file.read_text()) if file.exists() else 0
-        try:
-            port = reserve_port(previous_port)
-        except OSError:
-            port = reserve_port()
-        write_private(file, str(port).encode())
-        return port
+        deadline = time.monotonic() + _START_SECONDS
+        while True:
+            has_ended = self._process.poll() is not None
+            output = log_file.read_bytes()[earlier_bytes:].decode(errors="replace")
+            if has_ended or _LISTENING in output or time.monotonic() > deadline:
+                return output
+            time.sleep(0.01)
 
     def _configure(self) -> list[str]:
         """Write the files of sshd and a known_hosts file with its key, and return the command that runs it."""
@@ -154,30 +170,13 @@ class EmulatedHost:
             client.append(f"  ProxyCommand {python} -P -m hsmctl.lab.client.tunnel %h %p {factor:g}")
         return "\n".join((*client, ""))
 
-    def _wait_until_listening(self) -> bool:
-        """Wait until the sshd accepts connections; False after a time limit."""
-        deadline = time.monotonic() + _START_SECONDS
-        while time.monotonic() < deadline and self.state == "running":
-            try:
-                socket.create_connection((ADDRESS, self.port)).close()
-            except ConnectionRefusedError:
-                time.sleep(0.01)
-            else:
-                return True
-        return False
 
-
-def reserve_port(port: int = 0) -> int:
-    """Reserve this port, or any if it is 0, for an sshd that is about to start, and return it.
-
-    This opens and closes a connection, which leaves the port in TIME_WAIT for a minute. Meanwhile only a server that
-    names the port and sets SO_REUSEADDR gets it.
-    """
-    with socket.create_server((ADDRESS, port)) as listening, socket.create_connection(listening.getsockname()):
-        accepted, _ = listening.accept()
-        accepted.close()
-        number: int = listening.getsockname()[1]
-    return number
+def _unused_port() -> int:
+    """Return a port that was free a moment ago."""
+    with socket.socket() as unused:
+        unused.bind((ADDRESS, 0))
+        port: int = unused.getsockname()[1]
+    return port
 
 
 def client_hosts(lab: LabFolder, plan: NetworkPlan) -> tuple[EmulatedHost, ...]:
