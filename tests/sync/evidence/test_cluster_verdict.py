@@ -151,6 +151,11 @@ def test_equal_counts_are_not_quoted_for_a_gap() -> None:
     assert history.describe_gaps({"hsm-1": 1}, "is") == "hsm-1 is about 1 behind"
 
 
+def test_an_hsm_that_lacks_users_is_not_called_behind_in_free_slots() -> None:
+    history = CountHistory(replace(HEALTHY, counts={USER_METRIC: {"hsm-1": 10, "hsm-2": 10}}), USER_METRIC)
+    assert history.describe_gaps({"hsm-1": 1}, "stays") == "hsm-1 has about 1 more"
+
+
 def test_counts_that_show_the_gap_are_quoted() -> None:
     history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 9, "hsm-2": 10}}), KEY_METRIC)
     assert history.describe_gaps({"hsm-1": 1}, "is") == "9 on hsm-1; 10 on hsm-2"

@@ -70,6 +70,8 @@ class CountHistory:
         """Quote the newest counts if they show exactly these gaps; otherwise say about how far each HSM is behind."""
         if self._latest and gaps == self._gaps_in_newest_counts:
             return describe_counts(self._evidence.counts[self._metric])
+        if self._metric == USER_METRIC:  # an HSM that lacks users has more free slots
+            return "; ".join(f"{hsm_id} has about {size:,} more" for hsm_id, size in sorted(gaps.items()))
         return "; ".join(f"{hsm_id} {verb} about {size:,} behind" for hsm_id, size in sorted(gaps.items()))
 
     @property
