@@ -10,6 +10,7 @@ from hsmctl.aws.cluster import Backup, BackupState, ClusterState
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry
 from hsmctl.screens.state.session.context_session import ContextSession
 from hsmctl.screens.state.session.session_group import SessionGroup
+from hsmctl.screens.views.fleet.table import fleet_verdict
 
 pytestmark = pytest.mark.extended
 
@@ -63,6 +64,15 @@ async def test_it_marks_no_tab_of_another_cluster():
         await stage.pilot.press("enter")
         await stage.sees_line("2 HSMs", "More ×")
         assert "HSMs ×" not in stage.text
+
+
+@pytest.mark.parametrize(("settings", "banner"), [(SECTION, "2 problems"), ({}, "1 problem in 1 of 1 cluster")])
+async def test_the_banner_does_not_count_its_problem_in_another_cluster(settings, banner):
+    world = world_after_deletion("billing")
+    world.plane.backup_list = (BACKUP,)
+    session = await session_of(world, **settings)
+    (first_line, *_) = fleet_verdict(session.fleet, SessionGroup([session]).problems, 200)
+    assert "".join(text for text, _ in first_line).rstrip().endswith(banner)
 
 
 async def delete_open_cluster(stage, world):

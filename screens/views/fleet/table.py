@@ -197,8 +197,9 @@ def _problem_summary(problems: Sequence[Problem], total: str) -> str:
     other_problems = [problem for problem in problems if not problem.is_unread_region]
     says = capital(problem_count(other_problems))
     counted = needing_attention(other_problems) or other_problems
-    if affected := len({problem.cluster.cluster_id for problem in counted if problem.cluster}):
-        says += f" in {affected} of {total}"
+    affected_ids = [problem.cluster.cluster_id for problem in counted if problem.cluster]
+    if affected_ids and len(affected_ids) == len(counted):  # a token or a deleted cluster is not part of the total
+        says += f" in {len(set(affected_ids))} of {total}"
     if not unread_regions:
         return says
     failure = (
