@@ -633,12 +633,13 @@ class SyncScreen(ClusterOrTokenScreen):
         self.set_class(bool(finished or (repair and repair.title)) and not wants_keys, "-repair")
         self._fit_top()
         self._hsms.draw(self._hsm_lines)
-        self._steps_panel.note(repair.progress if repair else "")
         if repair:
             self._steps_panel.entitle(repair.title or "Next steps")
+            self._steps_panel.note(repair.progress)
             self._steps.draw(lambda room: self._with_hsms(repair_lines(repair, room, caution), room))
         elif finished:
             self._steps_panel.entitle(finished.title)
+            self._steps_panel.note("")
             self._steps.draw(partial(finished_repair_lines, finished))
         else:
             self._steps_panel.entitle("Ways to check")
