@@ -156,15 +156,20 @@ def test_an_hsm_that_lacks_users_is_not_called_behind_in_free_slots() -> None:
     assert history.describe_gaps({"hsm-1": 1}, "stays") == "hsm-1 has about 1 more"
 
 
+def test_counts_that_show_no_further_loss_are_not_added() -> None:
+    history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 9, "hsm-2": 10}}), KEY_METRIC)
+    assert history.describe_gaps({"hsm-1": 2}, "is") == "hsm-1 is about 2 behind"
+
+
 def test_counts_that_show_the_gap_are_quoted() -> None:
     history = CountHistory(replace(HEALTHY, counts={KEY_METRIC: {"hsm-1": 9, "hsm-2": 10}}), KEY_METRIC)
     assert history.describe_gaps({"hsm-1": 1}, "is") == "9 on hsm-1; 10 on hsm-2"
 
 
-def test_a_small_gap_in_a_short_history_does_not_hide_a_large_new_one() -> None:
-    counts = {"hsm-1": [500] * 10, "hsm-2": [499] * 10, "hsm-3": [500] * 6 + [100] * 4}
+def headline_of_key_counts(counts: dict[str, list[int]]) -> str:
+    """Judge the counts of each HSM, which are those of the last minutes."""
     series = {
-        hsm_id: [Sample(NOW - timedelta(minutes=10 - minute), count) for minute, count in enumerate(values)]
+        hsm_id: [Sample(NOW - timedelta(minutes=len(values) - minute), count) for minute, count in enumerate(values)]
         for hsm_id, values in counts.items()
     }
     evidence = ClusterEvidence(
@@ -174,7 +179,18 @@ def test_a_small_gap_in_a_short_history_does_not_hide_a_large_new_one() -> None:
         counts={KEY_METRIC: {hsm_id: values[-1] for hsm_id, values in counts.items()}},
         series={KEY_METRIC: series},
     )
-    assert "100 on hsm-3; 499 on hsm-2; 500 on hsm-1" in judge(evidence).findings[0].headline
+    return judge(evidence).findings[0].headline
+
+
+@pytest.mark.parametrize("minutes", [10, 20, 40])
+def test_a_small_gap_does_not_hide_a_large_new_one(minutes: int) -> None:
+    counts = {"hsm-1": [500] * minutes, "hsm-2": [499] * minutes, "hsm-3": [500] * (minutes - 4) + [100] * 4}
+    assert "100 on hsm-3; 499 on hsm-2; 500 on hsm-1" in headline_of_key_counts(counts)
+
+
+def test_a_small_lasting_gap_does_not_hide_a_large_loss_on_the_same_hsm() -> None:
+    counts = {"hsm-1": [500] * 40, "hsm-2": [499] * 39 + [100]}
+    assert headline_of_key_counts(counts).endswith("about 1 behind (newest counts: 100 on hsm-2; 500 on hsm-1)")
 
 
 def test_the_scope_says_what_was_not_seen() -> None:

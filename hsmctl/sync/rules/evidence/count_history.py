@@ -67,12 +67,21 @@ class CountHistory:
         return self._gaps_in_newest_counts
 
     def describe_gaps(self, gaps: Mapping[str, int], verb: str) -> str:
-        """Quote the newest counts if they show exactly these gaps; otherwise say about how far each HSM is behind."""
-        if self._latest and gaps == self._gaps_in_newest_counts:
+        """Quote the newest counts if they show exactly these gaps; otherwise say about how far each HSM is behind.
+
+        The newest counts are added if they show a further loss, which has not lasted yet.
+        """
+        newest_gaps = self._gaps_in_newest_counts
+        if self._latest and gaps == newest_gaps:
             return describe_counts(self._evidence.counts[self._metric])
+        direction = "behind"
         if self._metric == USER_METRIC:  # an HSM that lacks users has more free slots
-            return "; ".join(f"{hsm_id} has about {size:,} more" for hsm_id, size in sorted(gaps.items()))
-        return "; ".join(f"{hsm_id} {verb} about {size:,} behind" for hsm_id, size in sorted(gaps.items()))
+            verb = "has"
+            direction = "more"
+        says = "; ".join(f"{hsm_id} {verb} about {size:,} {direction}" for hsm_id, size in sorted(gaps.items()))
+        if any(gap - gaps.get(hsm_id, 0) >= self.trend.smallest for hsm_id, gap in newest_gaps.items()):
+            says += f" (newest counts: {describe_counts(self._evidence.counts[self._metric])})"
+        return says
 
     @property
     def _gaps_in_newest_counts(self) -> dict[str, int]:
