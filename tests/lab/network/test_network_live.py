@@ -23,6 +23,8 @@ from hsmctl.base.settings import Flags
 from hsmctl.base.settings.loader import load as load_settings
 from hsmctl.connection import Connection
 from hsmctl.host.rules.probe import ProbeAnswer, probe_targets
+from hsmctl.lab.client.host_of_connection import PID_FILE
+from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.network.address_plan import FAKE_SECRET_PREFIX
 from hsmctl.lab.network.packet_filter import block_clients
 from hsmctl.lab_client.values import LAB_NETWORKS, LabFault, LabOptions
@@ -215,22 +217,24 @@ def test_the_client_host_belongs_to_the_lab(tgw: NetLab) -> None:
 
 
 def test_the_client_host_ends_with_its_supervisor_however_that_ends(vpn: NetLab) -> None:
-    status = vpn.live.program.status()
-    assert status.client_host
-    where = (status.client_host.address, status.client_host.port)
-    os.kill(status.pid or 0, signal.SIGKILL)
-    until(lambda: not listens(where))
+    pid_file = LabFolder(vpn.live.folder).client / PID_FILE
+    first_pid = int(pid_file.read_text())
+    assert is_sshd(first_pid)
+    os.kill(vpn.live.program.status().pid or 0, signal.SIGKILL)
+    until(lambda: not is_sshd(first_pid))
     again = vpn.live.start().client_host
     assert again
-    assert (again.address, again.port) == where
-    assert listens(where)
+    with socket.create_connection((again.address, again.port)) as client:
+        assert client.recv(4) == b"SSH-"
+    second_pid = int(pid_file.read_text())
+    assert is_sshd(second_pid)
     vpn.live.program.stop()
-    assert not listens(where)
+    assert not is_sshd(second_pid)
 
 
-def listens(where: tuple[str, int]) -> bool:
+def is_sshd(pid: int) -> bool:
+    """Ask the process, and not its port, which another program may take once it is free."""
     try:
-        socket.create_connection(where).close()
-    except (ConnectionRefusedError, ConnectionResetError):
-        return False  # reset: the listener ended during the connection attempt
-    return True
+        return b"sshd" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
