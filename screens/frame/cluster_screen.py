@@ -77,14 +77,18 @@ class ClusterOrTokenScreen(BaseScreen):
         return (*crumbs, *super().crumbs)
 
     def tick(self) -> None:
-        """Also leave a cluster that has been deleted, as soon as no window is open and the user is not typing."""
+        """Also leave a cluster that AWS lists no more, as soon as no window is open and the user is not typing."""
         super().tick()
         subject = self._subject
-        if not isinstance(subject, Cluster) or subject.cluster_id not in self.session.fleet.deleted_ids:
+        fleet = self.session.fleet
+        if not isinstance(subject, Cluster) or subject.cluster_id not in fleet.unlisted:
             return
         types_filter = any(line.has_focus_within for line in self.query("FilterLine"))
         if self.app.screen is self and not self.query("CommandLine") and not types_filter:
-            self.warn(f"the cluster {cluster_name(subject)} has been deleted")
+            if subject.cluster_id in fleet.deleted_ids:
+                self.warn(f"the cluster {cluster_name(subject)} has been deleted")
+            else:
+                self.warn(f"the credentials are now for another account than that of {cluster_name(subject)}")
             self.hsmctl_app.go(FLEET.name, None)
 
     async def action_hold(self, reason: str = "") -> None:

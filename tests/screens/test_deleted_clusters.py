@@ -135,6 +135,19 @@ async def test_a_cluster_that_was_listed_in_another_account_is_not_deleted():
     assert not session.fleet.deleted_ids
 
 
+async def test_the_screens_of_a_cluster_close_when_the_credentials_are_another_accounts():
+    world = World()
+    async with opened(world, aws_context(), (100, 30)) as stage:
+        await stage.sees(HSMS[0])
+        await stage.enter("hsms")
+        await stage.sees("1 Overview")
+        session = stage.app.session
+        session.fleet = session.fleet._replace(account="222222222222")
+        await delete_open_cluster(stage, world)
+        await stage.sees("now for another account", "No cluster in account")
+        assert "has been deleted" not in stage.text
+
+
 async def test_a_cluster_that_is_listed_again_is_not_deleted():
     world = World()
     session = await session_of(world)

@@ -84,14 +84,19 @@ class FleetState(NamedTuple):
     """Interrupted operations and the leftovers of restore tests, whether or not they have a cluster."""
     deleted: tuple[Problem, ...] = ()
     """The deleted clusters that the settings still name; `location` has the name of each."""
-    deleted_ids: frozenset[str] = frozenset()
-    """The clusters that AWS has listed since the UI opened, and lists no more."""
+    unlisted: Mapping[str, str] = _EMPTY_MAPPING
+    """The account of each cluster that AWS has listed since the UI opened and lists no more, by the cluster's id."""
     runs: tuple[RunningChange, ...] = ()
     """The changes that were started in this UI, oldest first."""
     finished_elsewhere: frozenset[str] | None = None
     """The ids of the recent operations that other processes have finished; None until the journal was read."""
     opened_at: datetime | None = None
     """When the UI first read the clusters."""
+
+    @property
+    def deleted_ids(self) -> set[str]:
+        """The unlisted clusters of this account. Renewed credentials can be another account's."""
+        return {cluster_id for cluster_id, account in self.unlisted.items() if account == self.account}
 
     @property
     def answered(self) -> bool:

@@ -433,11 +433,11 @@ class ContextSession:
             # The last error was not just a missing answer, so the credentials may have been renewed.
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
                 self._reread_after_sign_in()
-            is_same_account = account == self.fleet.account  # renewed credentials can be another account's
-            known_ids = self.fleet.deleted_ids | self._cluster_ids() if is_same_account else frozenset()
-            deleted_ids = known_ids - {cluster.cluster_id for cluster in clusters}
+            unlisted = {**self.fleet.unlisted, **dict.fromkeys(self._cluster_ids(), self.fleet.account)}
+            for cluster in clusters:
+                unlisted.pop(cluster.cluster_id, None)
             fleet = self.fleet._replace(account=account, region=region, clusters=clusters, error=None)
-            self._set_fleet(fleet._replace(deleted_ids=deleted_ids, read_at=asked_at, slow_seconds=slow_seconds))
+            self._set_fleet(fleet._replace(unlisted=unlisted, read_at=asked_at, slow_seconds=slow_seconds))
         except HsmctlError as error:
             self._set_fleet(self.fleet._replace(error=error))
 
