@@ -56,6 +56,7 @@ from hsmctl.screens.views.sync import coverage as sync_coverage
 from hsmctl.screens.views.sync import evidence as sync_evidence
 from hsmctl.screens.views.sync import matrix as sync_matrix
 from hsmctl.screens.views.sync.coverage import Compared
+from hsmctl.screens.views.sync.last_repair import LastRepair
 from hsmctl.screens.views.sync.per_hsm import MOST_IN_ONE_LIST, PerHsm
 from hsmctl.screens.widgets.banner import verdict_lines
 from hsmctl.screens.widgets.check_verdict import check_scope, check_verdict
@@ -70,8 +71,7 @@ from hsmctl.screens.widgets.tinted import TintedDetail
 from hsmctl.screens.widgets.wrapped_table import WrappedTable
 from hsmctl.state.rules.open_problems import ProblemStanding
 from hsmctl.status.rules.problem import Cause, Problem
-from hsmctl.sync.rules.advice.next_steps import with_next_steps
-from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps, repair_of_finding
+from hsmctl.sync.rules.advice.repair_checklist import Repair, checklist_of_steps
 from hsmctl.sync.rules.checking.request import EACH_HSM
 from hsmctl.sync.rules.evidence.cluster_evidence import Clue, EvidenceKind, NextStep, StepAction, SyncFinding
 from hsmctl.sync.rules.replicas.compared_key import ERRORS, ComparedKey
@@ -144,6 +144,7 @@ class SyncScreen(ClusterOrTokenScreen):
         self._counts: Sequence[HsmCounts] = ()
         self._heights_in_repair: dict[Size, int] = {}
         """The lines above a repair, by terminal size. One is for the HSM that will join, so that the steps stay put."""
+        self._last_repair = LastRepair()
         self._logs: Mapping[str, Sequence[tuple[str, AuditEntry]]] = {}
         self._hsms = Detail()
         self._steps = TintedDetail(classes=HISTORY)
@@ -599,7 +600,7 @@ class SyncScreen(ClusterOrTokenScreen):
             if matching_problems:
                 return caution, matching_problems[0].remedy.repair
             if facts := self.fleet.facts(self.cluster):
-                return caution, repair_of_finding(with_next_steps([finding], facts.situation)[0], facts.situation)
+                return caution, self._last_repair.of(finding, facts.situation)
             return caution, checklist_of_steps((_CHECK_AGAIN,))
         mark, _, _ = check_verdict(check)
         if check.ended and mark not in (Mark.REPORTED, Mark.PROVED):
