@@ -41,8 +41,9 @@ def names() -> Iterator[Mapping[str, str]]:
 @pytest.mark.parametrize("case", WEAKNESSES)
 def test_a_weakness_is_found_and_its_fix_works(case: str, names: Mapping[str, str]) -> None:
     rule, weakness, ran = case.split()[0], WEAKNESSES[case], set()
-    if case == "US-05":
-        run("hsmctl client fix app1")  # earlier cases add HSMs; users change only through a client that knows all
+    if case == "US-05":  # earlier cases may have added HSMs; users change only through a client that knows all
+        ended = hsmctl("client fix app1", (0, 5), operator=Operator({}, confirms=True))
+        assert ended.code == 0 or "nothing to fix" in ended.text
     run(filled(weakness.make, names))
     found = checked(rule)
     assert found["outcome"] != "kept"
