@@ -41,6 +41,10 @@ NOT_NEEDED = {
     r"^(backup|kms|operation) .*plane.clusters\(\) #1: it went on": "every verb starts it early; these need not wait",
     r"\| AwsClusterPlacement\.public_subnets.*silently": "it only adds a warning; a key store checks that itself",
     r"^cluster up .*plane\.backups\(\) #1: .*silently": "it only names a backup; hosts are guarded without it",
+    r"^cluster (create|init \w+|activate) [^|]*\[empty\] \| aws\.plane\.backups\(\) #1: .*silently": (
+        "it only warns that a deleted cluster had this name"
+    ),
+    r"^cluster scale --to 0 .*\| AwsClusterPlacement\.hsm_zones.*silently": "it is started early; nothing is added",
     r"^cluster scale .*silently.*\.last_counts": "it only chooses the HSM; the check of the counts reads them again",
     r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
         "no network can be read in the ordinary world, and the plan says so"
