@@ -509,6 +509,19 @@ def test_a_failed_hsm_is_none_that_a_host_had():
         assert site.on_first("replace", "--repair").code == ExitCode.OK
 
 
+@pytest.mark.parametrize("has_failed", [True, False])
+def test_only_a_failed_hsm_may_leave_while_the_network_gives_no_answer(has_failed):
+    world = healthy()
+    connection = world.hsmctl(world.context)
+    plan = connection.use(Hsms).plan_remove(world.plane.held[CLUSTER], [REACHED], {})
+    world.network.read = lambda _: NetworkFailure(action="ec2:DescribeSubnets", why="no answer", denied=False)
+    if has_failed:
+        world.estate.sick.add(REACHED)
+    plan = world.hsmctl(world.context).use(ReachCheck).add_reach_check(plan, {})
+    (check,) = (check for check in plan.checks if check.key == SafetyCheck.REACH)
+    assert check.holds is has_failed
+
+
 def test_a_failed_hsm_is_none_that_a_host_keeps():
     with site_of(3) as site:
         site.admit_only(0, 1)

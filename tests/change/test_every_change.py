@@ -49,9 +49,13 @@ NOT_NEEDED = {
     r"^(client add|hsm|cluster scale|mtls enforce) [^[|]*\| AwsNetwork.read.*silently": (
         "no network can be read in the ordinary world, and the plan says so"
     ),
+    r"^hsm replace .*--repair \| aws\.identity.*silently.*reach_check\._recheck": "no client needs a failed HSM",
     r"^hsm remove .*\| AwsNetwork.read\(Vpcs id\).*silently.*✓ 8 safety": "the path is proved open without it",
     r"^hsm remove .*\(NetworkInterfaces id\) #1: .*silently.*_fulfil": "it is started early; a removal reads it again",
     r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*await_counts": "it then waits for the count of every HSM",
+    r"^(hsm|cluster scale) .*HsmKeysTokenOccupied\) #\d+: .*silently.*await_counts": (
+        "it only ends a wait; the check then reads the counts again, and refuses old ones"
+    ),
     r"^(hsm|cluster scale) .*silently.*host_views\._ask": "each HSM that stays then needs a recent healthy metric",
     r"^(hsm|cluster scale) .*HsmUnhealthy.*silently.*_health_reports": (
         "a client host shows that they live; without one, the check of how many remain says that it could not tell"
@@ -70,10 +74,17 @@ NOT_NEEDED = {
 }
 """The reads that a change may go on without, as patterns of the scene and the judge's complaint, and why."""
 TOLERATED = {
-    Failure.LASTING: r"^hsm add: unhealthy .*HsmUnhealthy",
-    Failure.REFUSED: r"^hsm add --update-clients \| clients.inspect.*run afterwards: hsmctl client configure",
+    Failure.LASTING: {
+        r"^hsm add: unhealthy .*HsmUnhealthy": "it adds an HSM while CloudWatch stays down, and the plan says so",
+    },
+    Failure.REFUSED: {
+        r"^hsm add --update-clients \| clients.inspect.*run afterwards: hsmctl client configure": (
+            "a host denies the login, and the plan says that it is left out"
+        ),
+        r"^hsm remove .*\| AwsNetwork.read.*silently.*✓ 8 safety": "the host's connection test proves the path",
+    },
 }
-"""An HSM can be added while CloudWatch stays down, or a host denies the login; the plan says what is left out."""
+"""Like `NOT_NEEDED`, for one kind of failure."""
 OPENING_READS = (
     "aws.identity.caller",
     "aws.plane.clusters",
@@ -145,9 +156,7 @@ def all_trials(tmp_path_factory):
 
 
 def faults(trials: Trials, reads, failure: Failure) -> list[str]:
-    allowed = [*NOT_NEEDED]
-    if failure in TOLERATED:
-        allowed.append(TOLERATED[failure])
+    allowed = [*NOT_NEEDED, *TOLERATED.get(failure, {})]
     complaints = [f"{trials.scene} | {fault}" for read in reads if (fault := trials.fault(read, failure))]
     return [text for text in complaints if not any(re.search(pattern, text, re.DOTALL) for pattern in allowed)]
 

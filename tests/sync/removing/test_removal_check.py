@@ -23,6 +23,7 @@ from hsmctl.base.settings import ContextKind
 from hsmctl.change.rules.interlock import SafetyCheck
 from hsmctl.change.rules.plan import Precondition
 from hsmctl.cluster.hsms import Hsms
+from hsmctl.cluster.io.metrics import AwsMetrics
 from hsmctl.host.rules.reported import ReportedKey
 from hsmctl.host.rules.user import HsmUser
 from hsmctl.state.rules.observation import Observation, Scope, StoredFinding, keys_of
@@ -644,6 +645,27 @@ def test_counts_that_stay_older_than_the_deletion_need_allow_unequal(world, stor
     world.estate.now = lambda: stopped_at
     run(connection, plan)
     assert SICK not in [member.hsm_id for member in world.plane.held[CLUSTER].active_hsms]
+
+
+def test_a_failed_read_ends_the_wait_for_counts_but_lets_no_old_ones_pass(world, stored, tmp_path):
+    has_an_unlisted_key(world)
+    connection = world.hsmctl(stored, folder=tmp_path)
+    world.estate.now = lambda: NOW
+    metrics = connection.outside[AwsMetrics]
+    read = metrics.samples
+    sleep = world.clock.sleep
+
+    def fail_once(*_):
+        metrics.samples = read
+        raise Unreachable("CloudWatch", "no answer")
+
+    def fail_after_sleep(seconds):
+        sleep(seconds)
+        metrics.samples = fail_once
+
+    world.clock.sleep = fail_after_sleep
+    with pytest.raises(Conflict, match="newer than the start"):
+        run(connection, removal(connection))
 
 
 def test_allow_unequal_holds_if_the_counts_of_a_failed_hsm_end_after_the_plan(world, stored, tmp_path):
