@@ -16,7 +16,9 @@ from hsmctl.base.asking import Asking, asking
 from hsmctl.base.errors import ExitCode, Unreachable
 from hsmctl.cluster.rules.audit_log import AuditEntry
 from hsmctl.host.rules.reported import ReportedKey
-from hsmctl.sync.checking.checks import SyncChecks
+from hsmctl.sync.checking.checks import KnownTarget, SyncChecks
+from hsmctl.sync.rules.checking.request import SyncRequest
+from hsmctl.sync.rules.checking.watch import Watch
 from hsmctl.sync.rules.evidence.cluster_evidence import EvidenceLevel
 
 MINUTE = timedelta(minutes=1)
@@ -327,6 +329,22 @@ def test_a_watch_reports_a_gap_once_while_its_counts_change(world):
     world.estate.keys = GrowingCounts()
     ran = hsmctl(world, "sync", "watch", "--count", "3", context=CONTEXT)
     assert [json.loads(line)["kind"] for line in ran.out.splitlines()] == ["verdict", "finding"]
+
+
+@pytest.mark.parametrize(("gaps", "reported"), [((1, 400), (1, 400)), ((4, 6, 8, 9), (4, 8)), ((4, 1, 4), (4,))])
+def test_a_watch_reports_a_gap_again_once_it_has_doubled(world, gaps, reported):
+    world.consoles.cluster.keys = (OLD,)
+    watch = Watch()
+    gaps_with_news = []
+    for gap in gaps:
+        world.estate.keys = {hsm_id: [500.0] * 30 for hsm_id in HSMS}
+        world.estate.keys[HSMS[1]] = [500.0 - gap] * 30
+        connection = world.hsmctl(CONTEXT)
+        with asking(Asking.CHECK):
+            result = connection.use(SyncChecks).check(KnownTarget(connection, three_hsms()), SyncRequest())
+        if watch.changes(result):
+            gaps_with_news.append(gap)
+    assert tuple(gaps_with_news) == reported
 
 
 @pytest.mark.parametrize("leaving", HSMS)

@@ -13,8 +13,15 @@ from dataclasses import replace
 from hsmctl.state.rules.observation import StoredFinding
 from hsmctl.sync.rules.checking.result import ComparisonResult, EvidenceResult, SyncResult
 from hsmctl.sync.rules.checking.watch_changes import FINE, NOT_SEEN, ComparisonWatch, SyncChange, SyncChangeKind
-from hsmctl.sync.rules.evidence.cluster_evidence import ClusterEvidence, EvidenceKind, EvidenceLevel, SyncFinding
+from hsmctl.sync.rules.evidence.cluster_evidence import (
+    LASTING_GAP,
+    ClusterEvidence,
+    EvidenceKind,
+    EvidenceLevel,
+    SyncFinding,
+)
 from hsmctl.sync.rules.evidence.cluster_verdict import CoverageReport
+from hsmctl.sync.rules.evidence.count_history import CountHistory
 from hsmctl.sync.rules.evidence.observed import is_cluster_problem, subject_of
 from hsmctl.sync.rules.verdict import SyncVerdict
 
@@ -54,6 +61,8 @@ class _ClusterWatch:
         self._unlisted_users: list[str] = []
         self._findings: dict[tuple[str, str, str], tuple[SyncFinding, str]] = {}
         """Each unresolved finding by its identity, with the state that was last reported."""
+        self._reported_gaps: dict[tuple[str, str, str], int] = {}
+        """The lasting gap of each finding when it was last reported."""
 
     def changes(self, report: CoverageReport) -> Iterator[SyncChange]:
         """Yield the verdict if it is new or covers other users, and each finding that has changed."""
@@ -75,7 +84,10 @@ class _ClusterWatch:
                 after = FINE
             if after != FINE:
                 self._findings[identity] = finding or earlier, after
-            if after != before or (finding and not _says_the_same(earlier, finding)):
+            gap = _lasting_gap(finding, report.evidence)
+            has_doubled = gap > 0 and gap >= 2 * self._reported_gaps.get(identity, 0)
+            if after != before or has_doubled or (finding and not _says_the_same(earlier, finding)):
+                self._reported_gaps[identity] = gap
                 subject = f"{earlier.kind} {earlier.name}"
                 yield SyncChange(
                     kind=SyncChangeKind.FINDING,
@@ -108,6 +120,13 @@ def _has_read_source(finding: SyncFinding, evidence: ClusterEvidence) -> bool:
     if is_cluster_problem(finding):
         return evidence.reaches_all
     return evidence.users is not None
+
+
+def _lasting_gap(finding: SyncFinding | None, evidence: ClusterEvidence) -> int:
+    """Return the largest lasting gap in the counts that a finding is about; 0 for any other finding."""
+    if finding is None or finding.cause != LASTING_GAP:
+        return 0
+    return max((gap.size for gap in CountHistory(evidence, finding.name).trend.lasting.values()), default=0)
 
 
 def _says_the_same(old: SyncFinding, new: SyncFinding) -> bool:
