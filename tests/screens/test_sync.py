@@ -37,6 +37,20 @@ async def test_a_missing_key_is_the_first_row_with_a_cross_under_its_replica() -
         assert "4 keys agree" in lines[head + 2]
 
 
+async def test_a_differing_key_is_checked_again_after_an_hsm_has_left() -> None:
+    world = World()
+    world.tokens.held[HSMS[2]].pop(1)
+    async with opened(world, size=(120, 40)) as stage:
+        await stage.press("s")
+        await stage.sees_line("db-kek-001", "2/3")
+        cluster = world.plane.held[CLUSTER]
+        world.plane.held[CLUSTER] = replace(cluster, hsms=cluster.hsms[1:])
+        await stage.app.session.look()
+        await stage.settle()
+        await stage.press("c")
+        await stage.sees_line("db-kek-001", "1/2")
+
+
 async def test_other_material_is_shown_side_by_side() -> None:
     world = World()
     key = world.tokens.held[HSMS[2]][1]

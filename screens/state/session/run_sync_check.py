@@ -69,6 +69,8 @@ async def run_check(
         for update in batch:
             if isinstance(update, tuple):
                 names = frozenset(replica.name for replica in update)
+                if not names.issuperset(replica.name for replica in check.replicas):
+                    check = replace(check, judgement=None)  # it has a column for a replica that is not read now
                 check = replace(
                     check, replicas=update, waiting_for=names, coverage=None, not_read=None, through_host=False
                 )
