@@ -15,6 +15,7 @@ from hsmctl.screens.views.fleet.table import fleet_verdict
 pytestmark = pytest.mark.extended
 
 OTHER = "cluster-bbbbbbbbbbb"
+OTHER_ACCOUNT = "222222222222"
 BACKUP = Backup(backup_id="backup-nnnnnnnnnnn", state=BackupState.READY, cluster_id=CLUSTER, created=NOW)
 SECTION = {"cluster": {"orders": ClusterEntry(min_azs=2)}}
 
@@ -129,7 +130,7 @@ async def test_they_stay_until_the_user_has_typed_a_filter():
 async def test_a_cluster_that_was_listed_in_another_account_is_not_deleted():
     world = World()
     session = await session_of(world)
-    session.fleet = session.fleet._replace(account="222222222222")
+    session.fleet = session.fleet._replace(account=OTHER_ACCOUNT)
     del world.plane.held[CLUSTER]
     await session.look()
     assert not session.fleet.deleted_ids
@@ -142,10 +143,47 @@ async def test_the_screens_of_a_cluster_close_when_the_credentials_are_another_a
         await stage.enter("hsms")
         await stage.sees("1 Overview")
         session = stage.app.session
-        session.fleet = session.fleet._replace(account="222222222222")
+        session.fleet = session.fleet._replace(account=OTHER_ACCOUNT)
         await delete_open_cluster(stage, world)
         await stage.sees("now for another account", "No cluster in account")
         assert "has been deleted" not in stage.text
+
+
+@pytest.mark.parametrize("is_same_account", [True, False])
+async def test_changes_stay_allowed_only_in_the_same_account(is_same_account):
+    world = World()
+    session = await session_of(world, account_id=None)
+    session.arming.arm()
+    if not is_same_account:
+        world.aws.account = OTHER_ACCOUNT
+    await session.look()
+    assert session.arming.armed is is_same_account
+
+
+async def test_changes_that_were_allowed_before_the_account_was_known_stay_allowed():
+    session = ContextSession(World().hsmctl(replace(aws_context(), account_id=None)), lambda _: None)
+    session.arming.arm()
+    await session.look()
+    assert session.arming.armed
+
+
+async def test_a_deleted_cluster_is_not_shown_under_another_account():
+    world = world_after_deletion()
+    session = await session_of(world, account_id=None, **SECTION)
+    assert session.fleet.deleted
+    world.aws.account = OTHER_ACCOUNT
+    await session.look()
+    assert not session.fleet.deleted
+
+
+async def test_the_status_is_read_again_in_another_account():
+    world = world_after_deletion()
+    session = await session_of(world, account_id=None, **SECTION)
+    world.aws.account = OTHER_ACCOUNT
+    world.clock.sleep(1)
+    await session.look()
+    await session.refresh_status()
+    assert session.fleet.status_read_at == world.clock.now()
 
 
 async def test_a_cluster_that_is_listed_again_is_not_deleted():

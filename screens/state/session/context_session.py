@@ -433,6 +433,8 @@ class ContextSession:
             # The last error was not just a missing answer, so the credentials may have been renewed.
             if self.fleet.error and not isinstance(self.fleet.error, Unreachable):
                 self._reread_after_sign_in()
+            if self.fleet.account not in ("", account):
+                self._leave_account()
             unlisted = {**self.fleet.unlisted, **dict.fromkeys(self._cluster_ids(), self.fleet.account)}
             for cluster in clusters:
                 unlisted.pop(cluster.cluster_id, None)
@@ -447,6 +449,12 @@ class ContextSession:
         self._checks_to_repeat = {
             cluster_id for cluster_id, check in self.fleet.checks.items() if check.may_be_repeated
         }
+
+    def _leave_account(self) -> None:
+        """Drop what held only for the last account: renewed credentials can be another's."""
+        self.arming.disarm()
+        self.fleet = self.fleet._replace(deleted=())
+        self.invalidate()
 
     def close_finished_repair(self, cluster: Cluster) -> None:
         """Stop showing how the cluster's repair has ended."""
