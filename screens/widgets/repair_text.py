@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from textual.geometry import Size
 
 from hsmctl.base.marks import Mark
@@ -26,21 +28,21 @@ def repair_lines(repair: Repair, room: Size, caution: str = "") -> list[Spans]:
     """
     due = repair.due
     notes = [due.says]
-    keys: Spans = ()
+    keys: list[Spans] = []
     is_choice = due.action is not StepAction.HOLD  # the steps beside a hold are not taken instead of it
     for other in repair.alternatives:
         if other.action is StepAction.EVIDENCE:
-            keys += keycap("e", "Ask AWS Support instead" if is_choice else "Ask AWS Support")
+            keys.append(keycap("e", "Ask AWS Support instead" if is_choice else "Ask AWS Support"))
         else:
             notes.append(alternative_text(other) if is_choice else other.sentence)
     if due.command and not repair.is_running:
-        keys += keycap("Y", "Copy command")
+        keys.append(keycap("Y", "Copy command"))
     note_lines = [line for note in notes if note for line in wrap_spans((SPACE, (note, TextRole.MUTED)), room.width)]
     warning = []
     if caution:
         sentences = wrap_spans((SPACE, sign(Mark.ATTENTION), (f" {caution}", TextRole.STRONG)), room.width)
         warning = tinted(sentences, TextRole.WARN)
-    key_lines = [(SPACE, *keys)] if keys else []
+    key_lines = _key_lines(keys, room.width)
     rows = _row_lines(repair, room.width, wraps_all=True)
     if 0 < room.height < len(rows) + len(note_lines) + len(warning) + len(key_lines):
         rows = _row_lines(repair, room.width, wraps_all=False)
@@ -63,6 +65,14 @@ def alternative_text(step: NextStep) -> str:
 def finished_repair_lines(repair: FinishedRepair, room: Size) -> list[Spans]:
     """Return what was repaired."""
     return list(wrap_spans((SPACE, sign(Mark.REPORTED), (f" {repair.says}", TextRole.STRONG)), room.width))
+
+
+def _key_lines(keys: Sequence[Spans], width: int) -> list[Spans]:
+    """Return the hints in one line if they fit, or else each in its own."""
+    line = SPACE, *(span for key in keys for span in key)
+    if keys and sum(len(text) for text, _ in line) <= width:
+        return [line]
+    return [(SPACE, *key) for key in keys]
 
 
 def _row_lines(repair: Repair, width: int, *, wraps_all: bool) -> list[Spans]:

@@ -1,10 +1,13 @@
 """The evidence and the steps of a repair are not cut while their panes have room."""
 
+from dataclasses import replace
+
 import pytest
 from support.screens.stage import opened
 from support.world_faults import FAULTS, allow_new_hsms, healthy
 from textual.geometry import Size
 
+from hsmctl.base.command import Command
 from hsmctl.screens.widgets.repair_text import repair_lines
 from hsmctl.sync.rules.advice.repair_checklist import Repair, RepairRow
 from hsmctl.sync.rules.evidence.cluster_evidence import NextStep, StepAction
@@ -38,3 +41,11 @@ def test_the_steps_of_a_repair_are_wrapped_if_its_note_still_fits(height, line_c
     lines = repair_lines(REPAIR, Size(50, height))
     assert len(lines) == line_count
     assert lines[-1][-1][0] == "It takes a while."
+
+
+@pytest.mark.parametrize(("width", "line_count"), [(50, 1), (49, 2)])
+def test_the_keys_of_a_repair_share_a_line_only_if_they_fit(width, line_count):
+    due = NextStep(StepAction.REPAIR, "Replace", "", Command("hsm replace", cluster=None))
+    repair = replace(REPAIR, due=due, alternatives=(NextStep(StepAction.EVIDENCE, "Ask", ""),))
+    texts = ["".join(text for text, _ in line) for line in repair_lines(repair, Size(width, 0))]
+    assert sum("Ask AWS Support" in text or "Copy command" in text for text in texts) == line_count
