@@ -331,14 +331,16 @@ def test_a_watch_reports_a_gap_once_while_its_counts_change(world):
     assert [json.loads(line)["kind"] for line in ran.out.splitlines()] == ["verdict", "finding"]
 
 
+@pytest.mark.parametrize("other_gap", [0, 450])
 @pytest.mark.parametrize(("gaps", "reported"), [((1, 400), (1, 400)), ((4, 6, 8, 9), (4, 8)), ((4, 1, 4), (4,))])
-def test_a_watch_reports_a_gap_again_once_it_has_doubled(world, gaps, reported):
+def test_a_watch_reports_a_gap_again_once_it_has_doubled(world, gaps, reported, other_gap):
     world.consoles.cluster.keys = (OLD,)
     watch = Watch()
     gaps_with_news = []
     for gap in gaps:
         world.estate.keys = {hsm_id: [500.0] * 30 for hsm_id in HSMS}
         world.estate.keys[HSMS[1]] = [500.0 - gap] * 30
+        world.estate.keys[HSMS[2]] = [500.0 - other_gap] * 30
         connection = world.hsmctl(CONTEXT)
         with asking(Asking.CHECK):
             result = connection.use(SyncChecks).check(KnownTarget(connection, three_hsms()), SyncRequest())

@@ -61,8 +61,8 @@ class _ClusterWatch:
         self._unlisted_users: list[str] = []
         self._findings: dict[tuple[str, str, str], tuple[SyncFinding, str]] = {}
         """Each unresolved finding by its identity, with the state that was last reported."""
-        self._reported_gaps: dict[tuple[str, str, str], int] = {}
-        """The lasting gap of each finding when it was last reported."""
+        self._reported_gaps: dict[tuple[str, str, str], dict[str, int]] = {}
+        """The lasting gaps of each finding when it was last reported."""
 
     def changes(self, report: CoverageReport) -> Iterator[SyncChange]:
         """Yield the verdict if it is new or covers other users, and each finding that has changed."""
@@ -84,10 +84,11 @@ class _ClusterWatch:
                 after = FINE
             if after != FINE:
                 self._findings[identity] = finding or earlier, after
-            gap = _lasting_gap(finding, report.evidence)
-            has_doubled = gap > 0 and gap >= 2 * self._reported_gaps.get(identity, 0)
+            gaps = _lasting_gaps(finding, report.evidence)
+            reported_gaps = self._reported_gaps.get(identity, {})
+            has_doubled = any(size >= 2 * reported_gaps.get(hsm_id, 0) for hsm_id, size in gaps.items())
             if after != before or has_doubled or (finding and not _says_the_same(earlier, finding)):
-                self._reported_gaps[identity] = gap
+                self._reported_gaps[identity] = gaps
                 subject = f"{earlier.kind} {earlier.name}"
                 yield SyncChange(
                     kind=SyncChangeKind.FINDING,
@@ -122,11 +123,12 @@ def _has_read_source(finding: SyncFinding, evidence: ClusterEvidence) -> bool:
     return evidence.users is not None
 
 
-def _lasting_gap(finding: SyncFinding | None, evidence: ClusterEvidence) -> int:
-    """Return the largest lasting gap in the counts that a finding is about; 0 for any other finding."""
+def _lasting_gaps(finding: SyncFinding | None, evidence: ClusterEvidence) -> dict[str, int]:
+    """Return how far each HSM of a lasting gap is behind, by its id; empty for any other finding."""
     if finding is None or finding.cause != LASTING_GAP:
-        return 0
-    return max((gap.size for gap in CountHistory(evidence, finding.name).trend.lasting.values()), default=0)
+        return {}
+    gaps = CountHistory(evidence, finding.name).trend.lasting
+    return {hsm_id: gap.size for hsm_id, gap in gaps.items() if hsm_id in finding.hsms}
 
 
 def _says_the_same(old: SyncFinding, new: SyncFinding) -> bool:
