@@ -60,7 +60,7 @@ class FakePlane:
     def clusters(self, ids: Sequence[str] = ()) -> tuple[Cluster, ...]:
         if self.error:
             raise self.error
-        shown = tuple(cluster for name, cluster in self.held.items() if not ids or name in ids)
+        shown = tuple(cluster for name, cluster in self.held.copy().items() if not ids or name in ids)
         self.held |= {} if self.stuck else {each.cluster_id: _settled(each, self.full_zones) for each in shown}
         return shown
 

@@ -124,7 +124,7 @@ class Cloud(FakePlane):
 
     def clusters(self, ids=()):
         self._read()
-        return tuple(self._as_shown(cluster) for name, cluster in self.held.items() if not ids or name in ids)
+        return tuple(self._as_shown(cluster) for name, cluster in self.held.copy().items() if not ids or name in ids)
 
     def backups(self, cluster_id=None):
         self._read()

@@ -35,7 +35,7 @@ class MemoryHistory:
         for name in keys:
             self.born.setdefault((check.scope, name), None if first else check.at)
         if all(replica.keys is not None for replica in check.replicas):
-            gone = [place for place in self.born if place[0] == check.scope and place[1] not in keys]
+            gone = [place for place in self.born.copy() if place[0] == check.scope and place[1] not in keys]
             for place in gone:
                 del self.born[place]
 
@@ -59,7 +59,7 @@ class MemoryHistory:
     def sighted(self, scope: str) -> Mapping[Identity, datetime]:
         self._fail()
         first = {past.scope: past.at for past in reversed(self.written)}
-        return {name: at or first[where] for (where, name), at in self.born.items() if where == scope}
+        return {name: at or first[where] for (where, name), at in self.born.copy().items() if where == scope}
 
     def _fail(self) -> None:
         if self.error:

@@ -30,7 +30,8 @@ class MemoryBucket:
 
     def versions(self, folder, after=""):
         self._answer()
-        return {key: found[1] for key, found in self.objects.items() if key.startswith(folder) and key > after}
+        objects = self.objects.copy()  # other threads write meanwhile
+        return {key: found[1] for key, found in objects.items() if key.startswith(folder) and key > after}
 
     def get(self, key):
         self._answer()
