@@ -264,7 +264,7 @@ class UserAccounts(AdminPlans):
         plan = self._plan(cluster, access, f"delete user {user.name}", steps, effects)
         plan = replace(plan, settings=self.use(UserSettings).settings_after_deletion(cluster, user.name))
         if user.may_own_keys:
-            plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host))
+            plan = add_key_checks(plan, user.name, self.use(KeyListings).list(cluster, access.host), users)
         warnings = (*plan.warnings, *_single_admin_warnings(user, users))
         return replace(plan, warnings=warnings, checked_actions=(AccessAction.DELETE_USER,))
 

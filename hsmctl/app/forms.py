@@ -83,15 +83,18 @@ def form(path: Sequence[str]) -> Form:
     own_parameters = {
         str(parameter.name): parameter for parameter in command.params if not isinstance(parameter, Shared)
     }
+    plans = "confirm" in own_parameters
     return Form(
         path=tuple(path),
         title=form_title(path),
         help=(command.help or "").partition("\n\n")[0].replace("\n", " "),
         fields=tuple(
-            _make_field(parameter) for name, parameter in own_parameters.items() if name not in _HANDLED_BY_UI
+            _make_field(parameter)
+            for name, parameter in own_parameters.items()
+            if name not in _HANDLED_BY_UI and not (name == "allow_break" and plans)  # a plan's window asks for it
         ),
         changes="break_glass" in own_parameters,
-        plans="confirm" in own_parameters,
+        plans=plans,
     )
 
 

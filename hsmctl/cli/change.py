@@ -27,7 +27,7 @@ from hsmctl.base.text_format import clip_long_words, elapsed_text, shell_word
 from hsmctl.change.rules.client_options import ALLOW_STALE, ClientOptions
 from hsmctl.change.rules.event import Event, OperationFinished, OperationStarted, StepDone, StepProgress, StepStarted
 from hsmctl.change.rules.fulfilled import Fulfilled
-from hsmctl.change.rules.interlock import DISCONNECTED_WAIVER, SafetyCheck
+from hsmctl.change.rules.interlock import BREAK_WAIVER, DISCONNECTED_WAIVER, SafetyCheck
 from hsmctl.change.rules.new_settings import SAVE_SETTINGS
 from hsmctl.change.rules.operation import Operation, OperationState, new_operation
 from hsmctl.change.rules.plan import Effect, Plan, confirmation_reason, confirms
@@ -76,6 +76,8 @@ class ChangeOptions:
     """The options for updating client hosts; None unless the command adds or deletes HSMs."""
     allow_disconnected: str = ""
     """The reason for changing only the HSMs that the client host is connected to."""
+    allow_break: str = ""
+    """The reason for a change that is known to lose, expose or break something."""
 
 
 def changes(function: Callable[..., int]) -> Callable[..., int]:
@@ -148,6 +150,21 @@ def completable(function: Callable[..., int]) -> Callable[..., int]:
     return call
 
 
+def allow_break_option(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the override for known harm to a command without a plan, which gets the reason as `allow_break`."""
+    return click.option(BREAK_WAIVER, metavar="REASON", default="", help=OVERRIDES[BREAK_WAIVER])(function)
+
+
+def may_break(function: Callable[..., int]) -> Callable[..., int]:
+    """Add the override to a command whose plan can have a `Precondition.breaking`; use it below `@changes`."""
+
+    @functools.wraps(function)
+    def call(*values: object, options: ChangeOptions, allow_break: str, **named: object) -> int:
+        return function(*values, options=replace(options, allow_break=allow_break), **named)
+
+    return allow_break_option(call)
+
+
 def run_change(
     session: Session,
     options: ChangeOptions,
@@ -192,7 +209,7 @@ def run_change(
         plan = session.areas.with_clients(connection, plan, options.clients)
     playbook = session.areas.playbook(connection, plan.noun)
     plan = connection.operations.with_preconditions(plan, playbook, replaces)
-    plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected})
+    plan = plan.with_waivers({DISCONNECTED_WAIVER: options.allow_disconnected, BREAK_WAIVER: options.allow_break})
     plan = _add_settings_step_or_advice(session, options, plan)
     if options.dry_run:
         plan = with_opened_keys(session, plan, new_operation("", plan), playbook)
@@ -533,6 +550,7 @@ OVERRIDES: Mapping[str, str] = {
     "--allow-recent-use": "Allow although the KMS key was used recently.",
     "--switch-client": "Take the client host from another cluster.",
     "--allow-last-unwrapper": "Allow although no other key can unwrap.",
+    BREAK_WAIVER: "Allow although the change loses, exposes or breaks something.",
     "--now": "Delete a key that has not been disabled for long enough.",
 }
 """Every option that overrides a check of a plan, with its help text."""

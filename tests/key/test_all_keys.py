@@ -197,3 +197,43 @@ def test_the_guard_of_a_deletion_ignores_that_a_user_is_accepted(world, tmp_path
     unaccepted = hsmctl(world, *words, context=context)
     accepted = hsmctl(world, *words, context=replace(context, count_only_users=("payments",)))
     assert accepted.out + accepted.err == unaccepted.out + unaccepted.err
+
+
+def dual_control(world, registered=("crypto_user", "billing"), shared=("crypto_user",), **quorums):
+    """Give billing a key with these quorums, and register these users as approvers."""
+    hold_keys(world, replace(SHARED, shared=dict.fromkeys(shared, "full"), **quorums))
+    for users in world.consoles.cluster.users.values():
+        users.update({name: replace(users[name], quorum=True) for name in registered})
+
+
+@pytest.mark.parametrize(
+    ("key", "is_refused"),
+    [
+        ({"use_quorum": 2}, True),
+        ({"manage_quorum": 2}, True),
+        ({"manage_quorum": 2, "use_quorum": None}, True),
+        ({"use_quorum": 2, "registered": ["billing"]}, True),
+        ({"use_quorum": 2, "shared": ["crypto_user", "payments"]}, True),
+        ({"use_quorum": 2, "shared": ["crypto_user", "payments"], "registered": ["billing", "payments"]}, False),
+        ({"use_quorum": 3}, False),
+        ({"use_quorum": 1, "registered": []}, False),
+        ({"use_quorum": None}, False),
+        ({"manage_quorum": None, "use_quorum": 0}, False),
+    ],
+)
+def test_a_user_whom_the_quorum_of_a_key_needs_is_not_deleted(world, tmp_path, key, is_refused):
+    dual_control(world, **key)
+    ran = run(world, tmp_path, "user delete crypto_user --dry-run")
+    assert ran.code == (ExitCode.CONFLICT if is_refused else ExitCode.OK)
+    assert ("quorum of invoices is unknown" in ran.out + ran.err) == (None in key.values() and not is_refused)
+
+
+def test_the_reason_for_locking_a_key_is_recorded(world, tmp_path):
+    dual_control(world, use_quorum=2)
+    line = f"user delete crypto_user --confirm {CLUSTER[-6:]}"
+    refused = run(world, tmp_path, line)
+    assert refused.code == ExitCode.CONFLICT
+    assert refused.err.index("user change-password crypto_user") < refused.err.index("quorum register crypto_user")
+    assert run(world, tmp_path, f"{line} --allow-break obsolete").code == ExitCode.OK
+    (operation,) = run(world, tmp_path, "operation list --all -o name").out.split()
+    assert "obsolete" in run(world, tmp_path, f"operation show {operation} -o json").out

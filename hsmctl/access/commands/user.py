@@ -13,7 +13,7 @@ from hsmctl.access.user import UserAccounts, Users
 from hsmctl.change.rules.fulfilled import Fulfilled
 from hsmctl.change.rules.plan import Plan
 from hsmctl.cli.admin_options import AdminOptions, admin_options
-from hsmctl.cli.change import ChangeOptions, changes, completable, run_change, saves_settings
+from hsmctl.cli.change import ChangeOptions, changes, completable, may_break, run_change, saves_settings
 from hsmctl.cli.parameters import CLUSTER_NAME, if_missing_option
 from hsmctl.cli.problem_text import with_next_steps
 from hsmctl.cli.session import Session
@@ -131,9 +131,13 @@ def create_user(
 @admin_options()
 @changes
 @completable
+@may_break
 @saves_settings
 def delete_user(session: Session, name: str, reach: AdminOptions, options: ChangeOptions) -> int:
-    """Delete a user from every HSM. A user who owns keys cannot be deleted."""
+    """Delete a user from every HSM. A user who owns keys cannot be deleted.
+
+    Refused if a key's quorum could not be met without the user.
+    """
     return run_change(session, options, lambda: _user_accounts(session).plan_delete(*reach.resolve(session), name))
 
 

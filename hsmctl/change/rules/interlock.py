@@ -14,6 +14,8 @@ UNCHECKED_WAIVER = "--allow-unequal"
 """The option that allows a change although the HSMs hold different or unknown numbers of keys."""
 DISCONNECTED_WAIVER = "--allow-disconnected"
 """The option that allows a change on only those HSMs that the client host is connected to."""
+BREAK_WAIVER = "--allow-break"
+"""The option that allows a change although it is known to lose, expose or break something that was not asked for."""
 
 
 class SafetyCheck(StrEnum):

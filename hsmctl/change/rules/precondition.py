@@ -12,12 +12,14 @@ The operator can *waive* some failed checks with an option and a reason, as in `
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from hsmctl.base.command import waive
 from hsmctl.base.errors import AlreadyExists, Conflict
 from hsmctl.base.evidence import Grade
 from hsmctl.change.rules.inputs import Inputs
+from hsmctl.change.rules.interlock import BREAK_WAIVER
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,6 +91,24 @@ class Precondition:
     def to_compare(cls, what: str, sha256: str) -> Precondition:
         """Return a precondition that only a person can judge, by comparing a fingerprint."""
         return cls(what=what, holds=True, why=f"SHA-256 {sha256}", inputs=CheckMarks(compared_sha256=sha256).stored())
+
+    @classmethod
+    def breaking(cls, *, what: str, problem: str, why: str, fix: str, harmed: Iterable[str]) -> Precondition:
+        """Return the failed check of a change that is known to do harm. `--allow-break` waives it.
+
+        Args:
+            fix: The way to the goal without the harm. The override is added to it.
+            harmed: The names of what is harmed. The operator's reason covers no others that are found later.
+        """
+        check = cls(
+            what=what,
+            holds=False,
+            problem=problem,
+            why=why,
+            fix=fix + "; or " + waive(BREAK_WAIVER, "add"),
+            waiver=BREAK_WAIVER,
+        )
+        return check.with_inputs(_NamedRisks(keys=tuple(harmed)))
 
     @property
     def marks(self) -> CheckMarks:

@@ -81,6 +81,16 @@ def key_approvers(key: ReportedKey, users: Sequence[HsmUser]) -> tuple[str, ...]
     return tuple(user.name for user in users if user.quorum == ENABLED and user.name in {*key.owners, *key.shared})
 
 
+def needs_user(key: ReportedKey, user: str, users: Sequence[HsmUser]) -> bool:
+    """Return whether a quorum of the key that its users can reach has too few approvers without this user.
+
+    A user who is not registered for quorum can still register, so losing that user is final too.
+    """
+    remaining = {*key_approvers(key, users)} - {user}
+    quorums = (approvals(quorum or 0) for quorum in (key.manage_quorum, key.use_quorum))
+    return any(len(remaining) < quorum <= len({*key.owners, *key.shared}) for quorum in quorums)
+
+
 def user_check(user: HsmUser, owner: str, users: Sequence[HsmUser] = (), *, shared: bool) -> Precondition:
     """Return the precondition that `user` is a crypto user other than `owner` and, to share, is on every HSM."""
     what = f"{user.name} is another crypto user"

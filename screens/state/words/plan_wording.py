@@ -29,6 +29,7 @@ CLIENTS_BOX = "Update the client hosts"
 """The label of the check box that makes the plan update the client hosts too."""
 _WAIVER_PHRASES = {
     "--now": "skip the wait",
+    "--allow-break": "accept the harm",
     "--allow-degraded": "allow a degraded HSM",
     "--allow-disconnected": "miss an HSM",
     "--allow-last-unwrapper": "lose wrapped keys",
