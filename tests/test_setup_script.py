@@ -97,7 +97,7 @@ def test_on_macos_the_demo_prints_the_container_of_the_manual(run):
 
 def test_the_first_lines_of_the_readme_are_scripts_that_need_no_argument():
     block = (ROOT / "README.md").read_text().split("```")[1]
-    lines = [shlex.split(line, comments=True) for line in block.splitlines()[1:]]
+    lines = [shlex.split(line) for line in block.splitlines()[1:]]
     assert lines == [["scripts/setup"], ["scripts/demo"], ["scripts/test"]]
     assert [script for (script,) in lines if not os.access(ROOT / script, os.X_OK)] == []
 

@@ -167,9 +167,18 @@ def test_every_variable_is_documented() -> None:
 
 @pytest.mark.parametrize("name", TEXTS)
 def test_every_example_is_a_command_with_options_that_it_takes(name: str) -> None:
-    for line in (line for block in examples(TEXTS[name]) for line, _ in block):
+    for line in (line for block in examples(TEXTS[name]) for line, *_ in block):
         for typed in re.findall(r"(?:^|\$\(|\s)hsmctl ([^|)]*)", line):
-            parse(shlex.split(typed.replace("cluster init -", "cluster init run -"), comments=True))
+            parse(shlex.split(typed.replace("cluster init -", "cluster init run -")))
+
+
+@pytest.mark.parametrize("name", TEXTS)
+def test_no_command_has_a_comment(name: str) -> None:
+    """At its prompt, zsh takes `#` and what follows for arguments."""
+    lines = [example.line for block in examples(TEXTS[name]) for example in block]
+    for block in re.findall(r"(?ms)^ *```(?:sh|bash|shell)\n(.*?)^ *```", TEXTS[name]):
+        lines += block.splitlines()
+    assert not [line for line in lines if re.search(r"(^|\s)#", line)]
 
 
 def parse(words: list[str]) -> None:
@@ -246,7 +255,7 @@ def test_a_test_fails_if_it_leaves_out_the_output_of_its_procedure() -> None:
 def test_every_key_task_is_run_and_checked_by_another_program(task: str) -> None:
     blocks = examples(task)
     assert not re.search("--lab |python3? -m hsmctl", task)
-    assert [line for block in blocks for line, shown in block if shown and not line.startswith("hsmctl")]
+    assert [line for block in blocks for line, shown, _ in block if shown and not line.startswith("hsmctl")]
 
 
 @pytest.mark.parametrize(

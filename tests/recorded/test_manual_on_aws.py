@@ -194,7 +194,7 @@ def test_replace_a_failed_hsm(lab: Rehearsal) -> None:
     page = procedure(lab, "clusters", "Replace a failed HSM", "scaler")
     page.replacements[EXAMPLE_HSM] = failed
     results = page.follow()
-    assert f"{failed} is unhealthy" in output(results, "# exit 1")
+    assert f"{failed} is unhealthy" in " ".join(results["hsmctl -c prod status orders"].text.split())
     assert f"Type {cluster('orders')['ClusterId'][-6:]} " in output(results, "hsm replace")
     assert "No problems" in output(results, "--host")
     assert "2 clients configured" in output(results, "client check")

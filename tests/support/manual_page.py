@@ -43,6 +43,7 @@ class Step:
     is_toml: bool = False
     shown: str = ""
     """The output below a command."""
+    exit_code: int = 0
 
 
 class ManualPage:
@@ -96,7 +97,7 @@ class ManualPage:
         return results
 
     def run(self, text: str, code: int | None = None) -> Ended:
-        """Run the first command that has this text; its exit code is `code`, or that of its `# exit` comment, or 0."""
+        """Run the first command that has this text; its exit code is `code`, or else the one that the page shows."""
         return self._run(self._step(text), code)
 
     def script(self) -> str:
@@ -148,7 +149,7 @@ class ManualPage:
 
     def _run(self, step: Step, code: int | None = None) -> Ended:
         self.steps.remove(step)
-        example = Example(step.text, step.shown)
+        example = Example(step.text, step.shown, step.exit_code)
         ended = self.type(step.text, example.exit_code if code is None else code)
         compare_output(example, ended.text, self.replacements)
         if "config set clients." in step.text:
@@ -188,7 +189,7 @@ def _steps(page: str) -> Iterator[Step]:
             yield Step(match["block"], is_toml=True)
         elif match["language"] == "console":
             for example in block_examples(match["block"]):
-                yield Step(example.line, shown=example.shown)
+                yield Step(example.line, shown=example.shown, exit_code=example.exit_code)
 
 
 def _example_ids(lab: Rehearsal) -> dict[str, str]:

@@ -1,7 +1,8 @@
 """The examples of the manual and the README, and the comparison of their output with what a command prints.
 
 In a `console` block, a line that begins with `$ ` is typed, and the lines below it are its output. That output may
-differ from the real one in spacing, ids, addresses and times, and `…` stands for any text.
+differ from the real one in spacing, ids, addresses and times, and `…` stands for any text. A last line such as
+`(exit 1)` gives the exit code.
 
 `tests/recorded/test_manual.py` runs and compares the blocks about `--lab`. The output of any other block is compared by
 the test that names its procedure with `compares_output`.
@@ -23,6 +24,7 @@ _TESTS = Path(__file__).parents[1]
 _HEADING_OR_BLOCK = re.compile(
     r"^(?P<level>#+) (?P<title>[^\n]*)|^```(?P<language>\w*)\n(?P<block>.*?)^```", re.M | re.S
 )
+_EXAMPLE = re.compile(r"^\$ (.*)\n((?:(?!\$ |\(exit \d+\)\n).*\n)*)(?:\(exit (\d+)\)\n)?", re.M)
 _VARIES = re.compile(
     r"\b(?:cluster|hsm|backup|sg|sgr|eni|subnet|vpc|acl|rtb|i|cks)-(?=[a-z]*\d|[a-z]{11}\b)[a-z0-9]{8,}"  # AWS's ids
     r"|\b[0-9A-Z]{26}\b"  # ids of operations
@@ -40,12 +42,7 @@ class Example(NamedTuple):
 
     line: str
     shown: str = ""
-
-    @property
-    def exit_code(self) -> int:
-        """The code in the line's `# exit` comment, or else 0."""
-        comment = re.search(r"# exit (\d+)", self.line)
-        return int(comment[1]) if comment else 0
+    exit_code: int = 0
 
 
 _pending: list[Example] = []
@@ -55,7 +52,7 @@ _pending: list[Example] = []
 def block_examples(block: str) -> list[Example]:
     """Return the examples in the text of one `console` block."""
     assert block.startswith("$ "), f"output without a command: {block}"
-    return [Example(*parts) for parts in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.M)]
+    return [Example(line, shown, int(code or 0)) for line, shown, code in _EXAMPLE.findall(block)]
 
 
 def blocks_by_procedure(page_text: str) -> dict[str, list[list[Example]]]:

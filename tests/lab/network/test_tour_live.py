@@ -19,7 +19,7 @@ def test_each_link_is_broken_and_mended_while_the_other_clients_stay_green() -> 
     _reset, up, *examples = pending_examples()
     with own_lab(up.line.removeprefix("hsmctl lab up") + " --seed-keys 0"):
         for example in examples:
-            ended = hsmctl(example.line.removeprefix("hsmctl ").partition("#")[0], (example.exit_code,))
+            ended = hsmctl(example.line.removeprefix("hsmctl "), (example.exit_code,))
             compare_output(example, ended.text, {})
         for fault, client in (("net-route", "app2"), ("net-propagation", "app3"), ("net-prefixes", "app4")):
             hsmctl(f"lab fault inject {fault}")
