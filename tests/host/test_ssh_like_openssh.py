@@ -40,6 +40,10 @@ SHORT_FORM = (
     "ed25519-RFC4716 passphrase pub",
 )
 FAKE_AWS = """#!/bin/bash
+while [ $# != 0 ]; do
+  case $1 in --profile) AWS_PROFILE=$2 ;; --region) AWS_REGION=$2 ;; esac
+  shift
+done
 [ "$AWS_PROFILE $AWS_REGION ${{AWS_ACCESS_KEY_ID:+keys}}" = "{expected}" ] || exit 254
 exec 3<>/dev/tcp/127.0.0.1/{port}
 cat <&3 &
@@ -146,20 +150,39 @@ def test_openssh_is_remembered_while_the_host_is_down(only_openssh, server, tmp_
     assert any((tmp_path / "open-ssh").iterdir())
 
 
-@pytest.mark.parametrize("instance_is_in", ["prod eu-central-1 ", "own us-west-2 keys"])
-def test_session_manager_reaches_the_account_of_the_context_or_of_the_shell(
-    instance_is_in, server, tmp_path, monkeypatch
-):
-    (tmp_path / "aws").write_text(FAKE_AWS.format(expected=instance_is_in, port=server.port))
-    (tmp_path / "aws").chmod(0o700)
+@pytest.fixture
+def session_manager(server, tmp_path, monkeypatch):
+    """Return a function that writes the manual's SSH configuration, for an `aws` that admits one identity."""
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("SHELL", "/bin/sh")
     monkeypatch.setenv("AWS_PROFILE", "own")
     monkeypatch.setenv("AWS_REGION", "us-west-2")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "of-the-shell")
     (proxy,) = re.findall("ProxyCommand aws .*", manual_text("client-hosts"))
-    config = write_config(tmp_path, server, server.folder / "ed25519", proxy, "IdentityAgent none")
-    assert way_of_login(config, profile="prod", region="eu-central-1") is SshHost
+
+    def config(admitted, options=""):
+        (tmp_path / "aws").write_text(FAKE_AWS.format(expected=admitted, port=server.port))
+        (tmp_path / "aws").chmod(0o700)
+        return write_config(tmp_path, server, server.folder / "ed25519", f"{proxy} {options}", "IdentityAgent none")
+
+    return config
+
+
+def test_session_manager_gets_the_profile_and_region_of_the_context(session_manager):
+    assert way_of_login(session_manager("prod eu-central-1 "), profile="prod", region="eu-central-1") is SshHost
+
+
+def test_a_proxy_command_that_fails_with_the_profile_is_not_run_as_the_user(session_manager):
+    with pytest.raises(Unreachable) as raised:
+        way_of_login(session_manager("own us-west-2 keys"), profile="prod", region="eu-central-1")
+    assert "put --profile and --region into its ProxyCommand" in raised.value.hint
+    assert "env AWS_PROFILE=prod AWS_REGION=eu-central-1 " in raised.value.hint
+    advised = session_manager("own us-west-2 ", "--profile own --region us-west-2")
+    assert way_of_login(advised, profile="prod", region="eu-central-1") is SshHost
+
+
+def test_a_context_without_a_profile_also_tries_the_region_of_the_shell(session_manager):
+    assert way_of_login(session_manager("own us-west-2 keys"), region="eu-central-1") is SshHost
 
 
 def test_openssh_takes_over_if_the_server_hangs_up_after_refused_keys(tmp_path):

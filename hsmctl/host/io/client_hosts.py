@@ -80,6 +80,7 @@ class HostConnections:
         config = SshConfig(ssh_config, own_known_hosts=known_hosts)
         self._context_routes = SshRoutes(config, _aws_env_command(profile, region))
         self._user_routes = SshRoutes(config)
+        self._has_profile = bool(profile)
         self._shared = SharedHosts(idle_seconds)
 
     def connect(self, name: str, deadline: float, *, extendable: bool = False) -> LocalHost | SshHost | ExecHost:
@@ -139,14 +140,22 @@ class HostConnections:
             raise
 
     def _connect_over_ssh(self, name: str, deadline: float, *, extendable: bool) -> SshHost | ExecHost:
-        """Connect with the context's AWS profile and region for a ProxyCommand, then with the user's own.
+        """Connect with the context's AWS profile and region for a ProxyCommand.
 
-        The second attempt is for a host in another account or region.
+        A context without a profile tries again in the user's own region, where the host may be. One with a profile does
+        not, because the ProxyCommand would then run under another identity.
         """
         try:
             return self._log_in(self._context_routes, name, deadline, extendable=extendable)
-        except (ProxyFailed, NeedsOpenSsh):
-            if self._context_routes.env_command and time.monotonic() < deadline:
+        except (ProxyFailed, NeedsOpenSsh) as error:
+            if self._has_profile and isinstance(error, ProxyFailed):
+                variables = (word for word in self._context_routes.env_command if "=" in word)
+                hint = (
+                    "if the host is in another account or region, put --profile and --region into its ProxyCommand; "
+                    f"to see more: env {shlex.join(variables)} {error.hint}"
+                )
+                raise ProxyFailed(error.what, error.why, hint) from error
+            if not self._has_profile and self._context_routes.env_command and time.monotonic() < deadline:
                 with suppress(Unreachable):
                     return self._log_in(self._user_routes, name, deadline, extendable=extendable)
             raise
