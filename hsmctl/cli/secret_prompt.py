@@ -9,11 +9,14 @@ from __future__ import annotations
 import atexit
 import io
 import os
+import select
 import sys
 import termios
 import threading
-import warnings
-from contextlib import suppress
+import tty
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from hsmctl.base.alarm import alarm_paused
@@ -23,6 +26,7 @@ from hsmctl.cli.progress_line import LINE
 
 AT_TERMINAL = "run the command in a terminal"
 """The default advice for a prompt that fails because there is no terminal."""
+_ECHO_CHECK_SECONDS = 0.02
 
 
 def ask(prompt: str, hint: str = AT_TERMINAL) -> Secret:
@@ -50,9 +54,6 @@ def ask_mfa_code(prompt: str) -> Secret:
         Denied: no code was given.
         Interrupted: Ctrl-C was pressed.
     """
-    from getpass import GetPassWarning
-
-    warnings.simplefilter("ignore", GetPassWarning)
     if sys.stdin.isatty() and threading.current_thread() is not threading.main_thread():
         # Ctrl-C or a time limit would end the program while this thread has switched the echo off.
         atexit.register(termios.tcsetattr, sys.stdin, termios.TCSANOW, termios.tcgetattr(sys.stdin))
@@ -76,13 +77,65 @@ class _AlsoOnTerminal(io.StringIO):
 
 def _read_without_echo(prompt: str) -> str:
     """Prompt and read one line without echo; return an empty text at the end of the input."""
-    from getpass import getpass
-
     is_redirected = sys.stdin.isatty() and not sys.stderr.isatty()
+    show = partial(print, end="", file=_AlsoOnTerminal() if is_redirected else sys.stderr, flush=True)
     try:
-        with alarm_paused(), LINE.hidden():
-            return getpass(f"{prompt}: ", _AlsoOnTerminal() if is_redirected else sys.stderr)
-    except EOFError:
-        return ""
+        with alarm_paused(), LINE.hidden(), _open_terminal() as terminal:
+            if terminal is None:
+                show(f"{prompt}: ")
+                line = sys.stdin.readline()
+            else:
+                line = _read_hidden_line(terminal, partial(show, f"{prompt}: ")).decode(sys.getfilesystemencoding())
+            show("\n")
+    except UnicodeDecodeError as error:
+        show("\n")
+        why = f"what was typed is not {error.encoding}, so it was not used"
+        raise UsageError(prompt, why, "check the terminal's encoding, and try again") from None
     except KeyboardInterrupt:
         raise Interrupted(prompt, "interrupted") from None
+    return line.removesuffix("\n")
+
+
+@contextmanager
+def _open_terminal() -> Iterator[int | None]:
+    """Yield the descriptor of the controlling terminal, or else of standard input if that is a terminal."""
+    try:
+        terminal = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
+    except OSError:
+        terminal = os.dup(sys.stdin.fileno()) if sys.stdin.isatty() else None
+    try:
+        yield terminal
+    finally:
+        if terminal is not None:
+            os.close(terminal)
+
+
+def _read_hidden_line(terminal: int, show_prompt: Callable[[], None]) -> bytes:
+    """Read a line, and switch the echo off again whenever it is on, as it is after Ctrl-Z and `fg`.
+
+    `getpass` switches it off only once. A handler for SIGCONT would not do: any thread may get the signal, or prompt.
+    """
+    original = termios.tcgetattr(terminal)
+    hidden = original.copy()
+    hidden[tty.LFLAG] &= ~termios.ECHO
+
+    def hide_and_prompt() -> None:
+        termios.tcsetattr(terminal, termios.TCSAFLUSH, hidden)
+        show_prompt()
+
+    line = b""
+    try:
+        hide_and_prompt()
+        while not line.endswith(b"\n"):
+            if select.select([terminal], [], [], _ECHO_CHECK_SECONDS)[0]:
+                with suppress(BlockingIOError):  # the input was the shell's
+                    if not (typed := os.read(terminal, 4096)):
+                        break
+                    line += typed
+            elif termios.tcgetattr(terminal)[tty.LFLAG] & termios.ECHO:
+                line = b""
+                hide_and_prompt()
+    finally:
+        with suppress(termios.error):  # the terminal may be gone
+            termios.tcsetattr(terminal, termios.TCSAFLUSH, original)
+    return line

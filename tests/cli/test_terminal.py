@@ -7,7 +7,8 @@ import pty
 import re
 import subprocess
 import sys
-from contextlib import suppress
+import termios
+from contextlib import contextmanager, suppress
 
 import click
 import pytest
@@ -40,6 +41,17 @@ with out.progress("key list"):
     PROGRESS.debug("2 of 3 answered")
     sys.stdin.readline()
     out.text(["answer"])
+"""
+PROMPTING = """\
+import fcntl, termios
+from concurrent.futures import ThreadPoolExecutor
+from hsmctl.base.errors import UsageError
+from hsmctl.cli.secret_prompt import ask
+fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+try:
+    print(({call}).reveal())
+except UsageError as error:
+    print(error.why)
 """
 
 
@@ -112,3 +124,39 @@ def test_a_prompt_goes_to_a_redirected_standard_error_and_to_the_terminal() -> N
     assert on_standard_error == b"PIN: "
     assert on_terminal == b"PIN: "
     assert child.returncode == 0
+
+
+@contextmanager
+def at_a_prompt(call="ask('PIN')"):
+    """Yield the keyboard's end of a terminal at which a program has prompted, and that program."""
+    ours, theirs = pty.openpty()
+    command = [sys.executable, "-X", "utf8", "-c", PROMPTING.format(call=call)]
+    with subprocess.Popen(
+        command, stdin=theirs, stdout=subprocess.PIPE, stderr=theirs, start_new_session=True, text=True
+    ) as child:
+        try:
+            assert os.read(ours, 5) == b"PIN: "
+            yield ours, child
+        finally:
+            child.kill()
+            os.close(theirs)
+            os.close(ours)
+
+
+@pytest.mark.parametrize("call", ["ask('PIN')", "ThreadPoolExecutor().submit(ask, 'PIN').result()"])
+def test_a_prompt_hides_the_secret_again_after_the_shell_has_switched_the_echo_on(call: str) -> None:
+    with at_a_prompt(call) as (terminal, child):
+        as_after_fg = termios.tcgetattr(terminal)
+        as_after_fg[3] |= termios.ECHO
+        termios.tcsetattr(terminal, termios.TCSANOW, as_after_fg)
+        assert os.read(terminal, 5) == b"PIN: "
+        os.write(terminal, "sécret\n".encode())
+        assert child.communicate()[0] == "sécret\n"
+        assert os.read(terminal, 100) == b"\r\n"
+        assert termios.tcgetattr(terminal) == as_after_fg
+
+
+def test_a_prompt_refuses_bytes_that_are_no_text() -> None:
+    with at_a_prompt() as (terminal, child):
+        os.write(terminal, b"s\xe9cret\n")
+        assert child.communicate()[0] == "what was typed is not utf-8, so it was not used\n"
