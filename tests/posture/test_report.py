@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from dataclasses import replace
@@ -91,3 +92,16 @@ def test_the_short_option_takes_a_file_or_a_format(here, tmp_path):
     hsmctl(here, "posture", "report", "-o", str(tmp_path / "short.html"), folder=tmp_path)
     assert (tmp_path / "short.html").exists()
     assert report(here, tmp_path, "long.html", "-o", "json").document["data"]["file"].endswith("long.html")
+
+
+@pytest.mark.parametrize(("umask", "mode"), [(0o077, 0o600), (0o022, 0o644)])
+def test_reports_and_snapshots_obey_the_umask(here: World, tmp_path: Path, umask, mode) -> None:
+    key = tmp_path / "alice.pem"
+    subprocess.run(["openssl", "genpkey", "-algorithm", "EC", "-pkeyopt", "group:P-256", "-out", key], check=True)
+    before = os.umask(umask)
+    try:
+        report(here, tmp_path, "audit.html", "--sign", str(key))
+        hsmctl(here, "posture", "snapshot", "--out", str(tmp_path / "audit.json"), folder=tmp_path)
+    finally:
+        os.umask(before)
+    assert [file.stat().st_mode & 0o777 for file in tmp_path.glob("audit.*")] == [mode] * 4

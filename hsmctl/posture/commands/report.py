@@ -32,10 +32,8 @@ _MOST_BYTES = 256 * 1024 * 1024
 _HTML_REPORT_START = rb"<!DOCTYPE html>.{0,500}<title>CloudHSM security posture"
 """Matches the beginning of an earlier HTML report. A new report may replace only a file that matches this or `_PDF`."""
 _PDF = rb"%PDF-1\.\d\n%\xf0\x9f\x96\xa4"  # WeasyPrint's mark; the title is compressed
-_REPORT = FileKind(earlier=_HTML_REPORT_START + b"|" + _PDF, mode=0o644, failure=UsageError)
-_SIGNATURE = replace(SIGNATURE, mode=0o644)
-_PUBLIC_KEY = replace(PUBLIC_KEY, mode=0o644)
-_SIGNED_REPORT = replace(_REPORT, beside={".sig": _SIGNATURE, ".pem": _PUBLIC_KEY})
+_REPORT = FileKind(earlier=_HTML_REPORT_START + b"|" + _PDF, failure=UsageError)
+_SIGNED_REPORT = replace(_REPORT, beside={".sig": SIGNATURE, ".pem": PUBLIC_KEY})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,8 +123,8 @@ def report(session: Session, clusters: tuple[str, ...], file: Path, key: str | N
         key_sha256=signature.fingerprint if signature else None,
     )
     if signature:
-        write_output(_companion_file(file, ".sig"), _SIGNATURE, signature.signature)
-        write_output(_companion_file(file, ".pem"), _PUBLIC_KEY, signature.public_key.encode())
+        write_output(_companion_file(file, ".sig"), SIGNATURE, signature.signature)
+        write_output(_companion_file(file, ".pem"), PUBLIC_KEY, signature.public_key.encode())
     return session.show(WRITTEN, written, region=results.region, code=answer.exit)
 
 

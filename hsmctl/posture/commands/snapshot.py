@@ -44,7 +44,7 @@ from hsmctl.posture.rules.snapshot_change import (
 )
 from hsmctl.posture.rules.snapshot_kinds import SnapshotObject
 
-_SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', mode=0o644, failure=UsageError)
+_SNAPSHOT_FILE = FileKind(earlier=rb'\{\s*"schema": ?"hsmctl/posture\.snapshot@', failure=UsageError)
 """The kind of file that `--out` writes. It may replace only an earlier snapshot."""
 
 
