@@ -301,7 +301,7 @@ class PasswordChanges(Service):
         inputs = RotationInputs(name=user.name, role=user.role, sink=place, rotate="yes", copy_suffix=suffix)
         setting_inputs = inputs.stored()
         steps = []
-        warnings = [*storage.replacement_warnings(), *places.replacement_warnings(user.name, place)]
+        warnings = list(storage.check_replaceable())
         if has_password(storage) or places.needs_copy(cluster, user.name, user.role, place):
             kept_suffix = allowed_suffix(storage, suffix)
             kept_in = storage.copy(kept_suffix).says

@@ -153,14 +153,11 @@ class AwsPassword:
         else:
             self._call("PutSecretValue", SecretId=self._name, SecretString=value, VersionStages=[self._stage])
 
-    def replacement_warnings(self) -> tuple[str, ...]:
-        """Return a warning if IAM hides the KMS key of a parameter."""
-        if not self._is_parameter or self._parameter_metadata() is not None:
-            return ()
-        return (
-            f"could not read the KMS key of {self.says}, so the new password is encrypted with aws/ssm, which every "
-            "principal of the account may use; allow ssm:GetParameterHistory to keep the key",
-        )
+    def check_replaceable(self) -> tuple[str, ...]:
+        """Raise Denied if IAM hides the KMS key of a parameter. There are no warnings."""
+        if self._is_parameter:
+            self._parameter_metadata()
+        return ()
 
     def discard(self) -> None:
         """Delete this parameter, or remove this version's staging label. It is used for a pending password."""
@@ -206,7 +203,7 @@ class AwsPassword:
 
     def _put_parameter(self, value: str, *, overwrite: bool) -> None:
         """Write the parameter with its KMS key and tier. Without KeyId, AWS overwrites it using aws/ssm."""
-        description = self._current._parameter_metadata() or {}
+        description = self._current._parameter_metadata()
         request = {"Name": self._name_to_write(), "Value": value, "Type": "SecureString", "Overwrite": overwrite}
         if description.get("KeyId"):
             request["KeyId"] = description["KeyId"]
@@ -214,16 +211,25 @@ class AwsPassword:
             request["Tier"] = "Advanced"
         self._call("PutParameter", **request)
 
-    def _parameter_metadata(self) -> dict[str, Any] | None:
-        """Return the KMS key and tier of the parameter, which GetParameter does not tell; None if IAM hides them."""
+    def _parameter_metadata(self) -> dict[str, Any]:
+        """Return the KMS key and tier of the parameter, which GetParameter does not tell.
+
+        Raises:
+            Denied: IAM hides them.
+        """
         name = self._name_to_write()
         with suppress(Denied):
             versions = self._list_parameters("GetParameterHistory", Name=name, MaxResults=50)
             return max(versions, key=lambda version: version["Version"], default={})
         with suppress(Denied):
             filters = [{"Key": "Name", "Option": "Equals", "Values": [name]}]
-            return next(self._list_parameters("DescribeParameters", ParameterFilters=filters), None)
-        return None
+            if description := next(self._list_parameters("DescribeParameters", ParameterFilters=filters), None):
+                return description
+        why = (
+            f"the KMS key of {self.says} cannot be read, so a new password would be encrypted with aws/ssm, which "
+            "every principal of the account may use"
+        )
+        raise self._denial("GetParameterHistory", why)
 
     def _list_parameters(self, operation: str, **request: object) -> Iterator[dict[str, Any]]:
         for page in pages(lambda **token: self._call(operation, **request, **token) or {"Parameters": ()}):

@@ -213,7 +213,7 @@ class KeyStores(Service):
         if storage_to_renew:
             # No other cluster may read its password from the place that is overwritten; `word` names that place.
             safety_checks += (self.use(PasswordPlaces).sole_use(cluster, KMS_USER, storage_to_renew.word),)
-            warnings += storage_to_renew.replacement_warnings()
+            warnings += storage_to_renew.check_replaceable()
         elif wants_new_password and self.use(Passwords).place(KMS_USER, "", cluster) == FROM_CONTEXT:
             warnings.append("hsmctl cannot replace the password in the context's source; put the new one there first")
         plan = self._build_plan(

@@ -2,7 +2,7 @@
 
 For example, two clusters both read their admin's password from `secretsmanager:hsm/admin`. Changing it on the first
 would overwrite the secret, and logins to the second would fail. So every step that replaces a password takes its
-preconditions and warnings from `PasswordPlaces`. So does every hint with a `config set` command for a password, such as
+preconditions from `PasswordPlaces`. So does every hint with a `config set` command for a password, such as
 the one that gives the second cluster its own secret.
 
 Clusters share a place if they inherit it from their context, or if another context names it too.
@@ -242,7 +242,10 @@ class PasswordPlaces(Service):
         return values
 
     def sole_use(self, cluster: Cluster, user: str, place: str) -> Precondition:
-        """Return the precondition that no other user or cluster logs in with a password that is to be replaced."""
+        """Return the precondition that no other user or cluster logs in with a password that is to be replaced.
+
+        The clusters of another region or account cannot be asked, so a context that names the place counts as one.
+        """
         place_text = self.use(Passwords).describe_place(place, user)
         if other_user := self._other_reader(cluster, user, place):
             return Precondition(
@@ -262,25 +265,16 @@ class PasswordPlaces(Service):
             if self.context.name not in context_names:
                 why += f", in the context {context_names[0]}"
                 fix = f"copy the password to a place of its own, and name that in the context {context_names[0]}"
+        elif contexts_elsewhere := self._contexts_elsewhere(user, place):
+            why = f"it is named in {list_names(contexts_elsewhere)}, for another region or account"
+            fix = f"copy the password to a place of its own, and name that in {contexts_elsewhere[0]}"
         return Precondition(
             what=f"no other cluster reads the password of {user} from {place_text}",
             problem=f"another cluster reads the password of {user} from {place_text}",
-            holds=not readers,
+            holds=not why,
             why=why,
             fix=fix,
         )
-
-    def replacement_warnings(self, user: str, place: str) -> Iterator[str]:
-        """Yield a warning for each context of another region or account that reads the place too.
-
-        `sole_use` cannot see the clusters of such a context.
-        """
-        for other_context in self._contexts_elsewhere(user, place):
-            yield (
-                f"{other_context} also reads {self.use(Passwords).describe_place(place, user)}, "
-                "for another region or account; its"
-                " clusters keep the old password and will refuse the new one. To avoid that, add --sink WHERE"
-            )
 
     def check_sink(self, cluster: Cluster, user: str, sink: str) -> None:
         """Refuse a --sink from which the context reads another user's password, for any of its clusters.

@@ -376,10 +376,16 @@ def test_a_context_that_lists_no_clusters_keeps_its_password(account: Account, m
     assert (account.folder / "billing").read_text() == OF_ORDERS
 
 
-@pytest.mark.parametrize("settings", ['region = "eu-west-1"', 'profile = "dev"', f'clusters = ["{STAGING}"]'])
+@pytest.mark.parametrize("settings", ['profile = "dev"', f'clusters = ["{STAGING}"]'])
 def test_a_context_without_the_other_cluster_holds_up_no_change(account: Account, monkeypatch, settings: str) -> None:
     assert change_beside_context(account, monkeypatch, settings).code == ExitCode.OK
 
 
-def test_a_change_warns_of_a_reader_in_another_region(account: Account, monkeypatch) -> None:
-    assert "the context other also reads" in change_beside_context(account, monkeypatch, 'region = "eu-west-1"').err
+def test_a_reader_in_another_region_keeps_its_password(account: Account, monkeypatch) -> None:
+    refused = change_beside_context(account, monkeypatch, 'region = "eu-west-1"')
+    assert refused.code == ExitCode.CONFLICT
+    assert "it is named in the context other, for another region or account" in refused.err
+    assert "add --sink WHERE" in refused.err
+    advised = account.run(f"user change-password billing --cluster {STAGING} --sink file:{account.folder}/own")
+    assert advised.code == ExitCode.OK
+    assert (account.folder / "billing").read_text() == OF_ORDERS

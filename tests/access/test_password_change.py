@@ -18,7 +18,7 @@ from hsmctl.access.password_change import TypedInputs
 from hsmctl.access.user import UserAccounts
 from hsmctl.aws.cluster import ClusterState
 from hsmctl.aws.iam_policy import PolicyRole, PolicyScope
-from hsmctl.base.errors import ExitCode, HsmctlError
+from hsmctl.base.errors import Denied, ExitCode, HsmctlError
 from hsmctl.base.secret import Prompt, PromptKind, Secret, Source, SourceKind
 from hsmctl.base.settings import ContextKind
 from hsmctl.base.settings.entries import ClientEntry, ClusterEntry, TokenEntry
@@ -305,9 +305,15 @@ def test_every_parameter_of_a_change_has_the_owners_tier(vault: Vault, denied: s
     assert vault.stored.advanced == {"/hsm/admin", "/hsm/admin.pending", f"/hsm/admin{copy_suffix}"}
 
 
-def test_a_hidden_kms_key_gets_a_warning(vault: Vault) -> None:
+def test_a_parameter_whose_kms_key_is_hidden_is_not_written(vault: Vault) -> None:
     vault.stored.denied = {"GetParameterHistory", "DescribeParameters"}
-    assert "aws/ssm" in vault.change("admin").err
+    before = (dict(vault.stored.parameters), vault.password("admin"))
+    refused = vault.change("admin", "--dry-run", ExitCode.DENIED)
+    assert "iam policy viewer --sink ssm:/hsm/admin" in refused.err
+    vault.change("admin", code=ExitCode.DENIED)
+    with pytest.raises(Denied, match="aws/ssm"):
+        vault.storage("admin").replace(Secret("another-password"))
+    assert (vault.stored.parameters, vault.password("admin")) == before
 
 
 def test_a_provisioner_may_read_a_parameters_key_and_copy_it(vault: Vault) -> None:

@@ -184,13 +184,13 @@ def test_the_old_password_needs_a_copy_if_the_region_has_another_cluster(vault):
 
 
 @pytest.mark.parametrize(
-    ("region", "name", "count"),
-    [("eu-west-1", USER, 1), (REGION, USER, 0), ("eu-west-1", "other", 0)],
+    ("region", "name", "holds"),
+    [("eu-west-1", USER, False), (REGION, USER, True), ("eu-west-1", "other", True)],
     ids=["another region", "this region", "another parameter"],
 )
-def test_only_a_context_elsewhere_that_reads_the_place_gets_a_warning(vault, add_context, region, name, count):
+def test_only_a_context_elsewhere_that_reads_the_place_keeps_it(vault, add_context, region, name, holds):
     add_context(f"arn:aws:ssm:{REGION}:{ACCOUNT}:parameter/hsm/{name}", region=region)
-    assert len(list(places(vault).replacement_warnings(USER, PLACE))) == count
+    assert places(vault).sole_use(cluster(vault), USER, PLACE).holds is holds
 
 
 @pytest.mark.parametrize(

@@ -63,8 +63,8 @@ class PasswordStorage(Protocol):
         """Store the secret instead of what is there, in the same format and with the same protection."""
         ...
 
-    def replacement_warnings(self) -> tuple[str, ...]:
-        """Return warnings about anything that `replace` may be unable to preserve."""
+    def check_replaceable(self) -> tuple[str, ...]:
+        """Raise an error if `replace` would weaken the protection; return warnings about what it cannot reach."""
         ...
 
     def discard(self) -> None:
@@ -169,7 +169,7 @@ class PasswordFile:
         with file_errors(path, "written"):
             write_atomically(path, secret.reveal().encode() + b"\n", 0o600)
 
-    def replacement_warnings(self) -> tuple[str, ...]:
+    def check_replaceable(self) -> tuple[str, ...]:
         """Warn of hard links, which an atomic replacement cannot reach."""
         with file_errors(self._path, "read"):
             if self._path.exists() and self._path.stat().st_nlink > 1:
@@ -247,7 +247,7 @@ class PasswordKeyring:
         with self._translate_errors():
             keyring.set_password(self._service, self._user, secret.reveal())
 
-    def replacement_warnings(self) -> tuple[str, ...]:
+    def check_replaceable(self) -> tuple[str, ...]:
         """Return no warnings, because a replaced entry stays in its keyring."""
         return ()
 
