@@ -99,6 +99,7 @@ def _read_without_echo(prompt: str) -> str:
 @contextmanager
 def _open_terminal() -> Iterator[int | None]:
     """Yield the descriptor of the controlling terminal, or else of standard input if that is a terminal."""
+    terminal: int | None
     try:
         terminal = os.open("/dev/tty", os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
     except OSError:
