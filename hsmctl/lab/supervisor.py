@@ -167,6 +167,7 @@ class _Parts:
             lab=lab, active=active_faults, siblings=self.fleet.siblings, replicator=self.fleet.replicator
         )
         self.fleet.on_faulty_clone = self.key_faults.inherit
+        self.fleet.on_clone = self.key_faults.inherit_losses
         sources = LabData(
             vpc=vpc, cloudhsm=self.cloudhsm, sampler=self.sampler, audit=self.audit, client_groups=client_groups
         )

@@ -34,15 +34,19 @@ _FILTERS: Mapping[str, Callable[[BackupRecord], str | None]] = {
 }
 
 
+def working_ids(context: ServiceContext, cluster: ClusterRecord) -> list[str]:
+    """Return the ACTIVE HSMs whose contents can be read."""
+    failed = (ProcessState.DEAD, ProcessState.UNRESPONSIVE)
+    return [hsm.hsm_id for hsm in cluster.active_hsms if context.processes.state(hsm.hsm_id) not in failed]
+
+
 def take_backup(context: ServiceContext, cluster: ClusterRecord) -> None:
     """Create a backup, as CloudHSM does at activation and when an HSM is added or removed (user guide, backups).
 
     Uses the first ACTIVE HSM that works; if none does, no backup is created.
     """
     backup_id = new_id("backup")
-    failed = (ProcessState.DEAD, ProcessState.UNRESPONSIVE)
-    working = (hsm for hsm in cluster.active_hsms if context.processes.state(hsm.hsm_id) not in failed)
-    if not any(context.processes.back_up(hsm.hsm_id, backup_id) for hsm in working):
+    if not any(context.processes.back_up(hsm_id, backup_id) for hsm_id in working_ids(context, cluster)):
         return
     context.region.backups[backup_id] = BackupRecord(
         backup_id=backup_id,

@@ -8,7 +8,7 @@ becomes ACTIVE only when that process runs.
 from __future__ import annotations
 
 from hsmctl.aws.cluster import ClusterState, HsmState
-from hsmctl.lab.aws.cloudhsm_backup import KEPT_DELETED, backup_to_restore
+from hsmctl.lab.aws.cloudhsm_backup import KEPT_DELETED, backup_to_restore, working_ids
 from hsmctl.lab.aws.cloudhsm_request import ServiceContext
 from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord
 from hsmctl.lab.hsm_processes import HsmPlace, ProcessState
@@ -54,12 +54,12 @@ def hsm_place(cluster: ClusterRecord, hsm: HsmRecord) -> HsmPlace:
 
 
 def clone_source(context: ServiceContext, cluster: ClusterRecord) -> str | None:
-    """Return the id of the HSM, or else of the backup, that a new HSM is cloned from; None if there is none.
+    """Return the working HSM, or else the backup, that a new HSM is cloned from; None if there is none.
 
     For a copy of a backup, `content` is the id of the original, which has the stored keys and users.
     """
     backup = backup_to_restore(context, cluster)
-    return next((hsm.hsm_id for hsm in cluster.active_hsms), backup.content if backup else None)
+    return next(iter(working_ids(context, cluster)), backup.content if backup else None)
 
 
 def resume_process_changes(context: ServiceContext) -> None:

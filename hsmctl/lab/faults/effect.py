@@ -12,7 +12,7 @@ import zlib
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hsmctl.lab.faults.fault import ActiveFaults
+from hsmctl.lab.faults.fault import HSM_FAILURES, ActiveFaults
 from hsmctl.lab.folder import LabFolder
 from hsmctl.lab.hsm.managed_hsm import Behavior
 from hsmctl.lab.hsm.replication import ObjectChange, ObjectChangeKind
@@ -30,6 +30,10 @@ class Effects:
     def keeps_stopped(self, hsm_id: str) -> bool:
         """Return whether a fault keeps the HSM stopped."""
         return bool(self.active.of("node-down", "node-killed", "node-mute", hsm=hsm_id))
+
+    def has_failed(self, hsm_id: str) -> bool:
+        """Return whether a fault makes the HSM one that AWS would replace."""
+        return bool(self.active.of(*HSM_FAILURES, hsm=hsm_id))
 
     def keeps_creating(self) -> bool:
         """Return whether a fault keeps new HSMs in the state CREATE_IN_PROGRESS."""

@@ -83,6 +83,8 @@ _USERS = Family.USERS
 _CLOUD = Family.CLOUD
 _NETWORK = Family.NETWORK
 
+HSM_FAILURES = ("node-down", "node-killed", "node-mute", "node-frozen", "hsm-degraded")
+"""The faults with which an HSM counts as failed."""
 _KINDS = (
     FaultKind("node-down", _PROCESS, _TAKES_HSM, "The HSM is stopped."),
     FaultKind("node-killed", _PROCESS, _TAKES_HSM, "The HSM process is killed while it is working."),

@@ -2,8 +2,8 @@
 
 A fault edits or deletes SoftHSM's object files directly, so the change is not replicated. The original objects are kept
 in the HSM's folder `held`. Replication leaves the altered files alone, and each is rebuilt from its original with all
-active faults applied, oldest first. So faults can be combined, and cleared in any order. A new HSM gets the originals,
-except under the fault `clone-source`.
+active faults applied, oldest first. So faults can be combined, and cleared in any order. A new HSM gets the originals
+of the keys that a working HSM has. Under the fault `clone-source`, it gets the keys as its origin has them.
 
 `token_key` is the key with which SoftHSM encrypts the attributes in its object files.
 """
@@ -11,7 +11,7 @@ except under the fault `clone-source`.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -130,6 +130,17 @@ class KeyFaults:
             edits_by_hsm = fault.detail["edits"]
             if origin in edits_by_hsm:
                 self.active.put(replace(fault, detail={"edits": {**edits_by_hsm, clone: edits_by_hsm[origin]}}))
+        self._rebuild_objects(clone)
+
+    def inherit_losses(self, working: Collection[str], clone: str) -> None:
+        """Take from a new HSM the keys that no working HSM has. Must run inside `Replicator.run_in_order`."""
+        deleted_paths = ({path for path, edits in self._active_edits(hsm).items() if None in edits} for hsm in working)
+        lost_paths = set.intersection(*deleted_paths)
+        for fault in self.active.family(Family.KEYS):
+            edits_by_hsm = fault.detail["edits"]
+            edits = (edit for hsm in working for edit in edits_by_hsm.get(hsm, {}).items())
+            if deletions := {path: edit for path, edit in edits if edit is None and path in lost_paths}:
+                self.active.put(replace(fault, detail={"edits": {**edits_by_hsm, clone: deletions}}))
         self._rebuild_objects(clone)
 
     def _find_original_objects(self, hsm: str, label: str) -> tuple[dict[str, StoredObject], bytes]:

@@ -17,12 +17,11 @@ from hsmctl.lab.aws.cloudhsm_state import ClusterRecord, HsmRecord, new_id
 from hsmctl.lab.aws.cloudhsm_transition import hsm_place
 from hsmctl.lab.aws.json_model import Members
 from hsmctl.lab.aws.protocol import AwsError, AwsRequest, AwsResponse
-from hsmctl.lab.faults.fault import ActiveFaults, Fault
+from hsmctl.lab.faults.fault import HSM_FAILURES, ActiveFaults, Fault
 from hsmctl.lab.hsm_processes import ProcessState
 
 _LISTED_TOGETHER_SECONDS = 10.0
 _FIRST_METRICS_SECONDS = 300.0
-_FAILURES = ("node-down", "node-killed", "node-mute", "node-frozen", "hsm-degraded")
 _CREATION_ERRORS = {
     "create-failing": ("CloudHsmInternalFailureException", "An internal failure occurred; retry the request.", 500),
     "create-rejected": ("CloudHsmServiceException", "The request was rejected because an error occurred.", 400),
@@ -83,7 +82,7 @@ class AwsReplacements:
         return any(map(self._has_failed, cluster.hsms.values()))
 
     def _has_failed(self, hsm: HsmRecord) -> bool:
-        return hsm.state.settled and bool(self._active.of(*_FAILURES, hsm=hsm.hsm_id))
+        return hsm.state.settled and bool(self._active.of(*HSM_FAILURES, hsm=hsm.hsm_id))
 
     def _advance(self, context: ServiceContext, _: Members) -> Members:
         """Replace one HSM at a time in each cluster."""

@@ -68,6 +68,8 @@ class Fleet:
         """Called with the id of a cluster after one of its HSMs is activated."""
         self.on_faulty_clone: Callable[[str, str], None] = lambda _origin, _clone: None
         """Called with both ids after an HSM was cloned from the one that the fault `clone-source` names."""
+        self.on_clone: Callable[[Collection[str], str], None] = lambda _working, _clone: None
+        """Called with the ids of the working HSMs and of the new one, after it was cloned from one of them."""
         self.replicator = Replicator(self._folder, self._replication_targets, effects, self._copies)
         self.events = ProcessEvents(
             audit=audit,
@@ -127,7 +129,9 @@ class Fleet:
         `clone_of`. Under `hsm-failed`, or if the backup is damaged, the new HSM is FAILED and gets no process.
         """
         members = {hsm.place.hsm_id for hsm in self.hsms() if hsm.place.cluster_id == place.cluster_id}
-        clone_of = next((source for source in self._effects.clone_sources() if source in members), clone_of)
+        clone_of = next(
+            (source for source in self._effects.clone_sources() if source in members), self._origin(clone_of)
+        )
         hsm = self._add(place, clone_of)
         if self._effects.fails_creating(clone_of):
             hsm.reported_state = ProcessState.FAILED
@@ -175,10 +179,10 @@ class Fleet:
         self._run_in_background(self._remove, hsm)
 
     def replace_hsm(self, hsm_id: str, place: HsmPlace) -> None:
-        """Replace an HSM with a clone of it, possibly at the same address; returns before the clone runs."""
+        """Replace an HSM with a clone, possibly at the same address; returns before the clone runs."""
         old = self._hsms[hsm_id]
         old.folder.removing.touch()  # first, so that two HSMs never have the same address
-        new = self._add(place, hsm_id)
+        new = self._add(place, self._origin(hsm_id))
         new.reported_state = ProcessState.BUILDING
         self._run_in_background(partial(self._finish_replacement, old), new)
 
@@ -253,6 +257,16 @@ class Fleet:
         """Return the other HSMs of an HSM's cluster; a removed HSM has none."""
         return self.siblings(hsm_id) if hsm_id in self._hsms else []
 
+    def _origin(self, wanted: str | None) -> str | None:
+        """Return what a new HSM is cloned from: in place of a failed HSM, one that works."""
+        if wanted in self._hsms and self._effects.has_failed(wanted):
+            return next(iter(self._working_siblings(wanted)), wanted)
+        return wanted
+
+    def _working_siblings(self, hsm_id: str) -> list[str]:
+        running_ids = filter(self.running, self.siblings(hsm_id))
+        return [sibling_id for sibling_id in running_ids if not self._effects.has_failed(sibling_id)]
+
     def _copies(self, hsm_id: str) -> list[str]:
         """Return the key copies that other programs have of an HSM's cluster."""
         hsm = self._hsms.get(hsm_id)
@@ -289,6 +303,8 @@ class Fleet:
         self._contents.clone(hsm.folder, record, origin)
         if origin in self._effects.clone_sources():
             self.on_faulty_clone(origin, hsm.place.hsm_id)
+        elif origin in (working_ids := self._working_siblings(hsm.place.hsm_id)):
+            self.on_clone(working_ids, hsm.place.hsm_id)
         self.replicator.copy_pending(origin, hsm.place.hsm_id)
 
     def _start_process(self, hsm: ManagedHsm) -> None:

@@ -136,6 +136,20 @@ def test_an_hsm_that_aws_replaces_has_another_id_and_the_same_keys(lab: FaultyLa
     assert (new.address == old.address, new.zone) == (stays, old.zone)
 
 
+@pytest.mark.parametrize(("failure", "is_copied"), [("node-slow", True), ("node-down", False), ("hsm-degraded", False)])
+def test_a_new_hsm_gets_no_key_that_only_a_failed_hsm_has(lab: FaultyLab, failure: str, *, is_copied: bool) -> None:
+    lab.inject("key-sole", 0, key="aes")
+    lab.inject("key-missing", 1, key="beside")
+    lab.inject(failure, 0, seconds=0.01 if failure == "node-slow" else None)
+    (new_id,) = lab.add("us-east-1b")
+    (new,) = (hsm for hsm in lab.hsms() if hsm.hsm_id == new_id)
+    labels = {key.identity.label for key in lab.inventory(new).keys}
+    lab.plane.delete_hsm(lab.cluster().cluster_id, new_id)
+    until(lambda: len(lab.cluster().hsms) == 3)
+    assert (b"aes" in labels) is is_copied
+    assert b"beside" in labels
+
+
 def test_an_hsm_is_degraded_until_it_is_not(lab: FaultyLab) -> None:
     lab.inject("hsm-degraded", 1)
     assert sorted(hsm.state for hsm in lab.cluster().hsms) == ["active", "active", "degraded"]
