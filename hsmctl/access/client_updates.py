@@ -20,6 +20,7 @@ from functools import partial
 from hsmctl.access.actions import AccessAction
 from hsmctl.access.client_setup import ClientSetups
 from hsmctl.access.client_steps import CertificatePaths, ClientSteps, address_step, certificate_steps
+from hsmctl.access.new_hsm_reach import NewHsmReach, check_new_hsm_is_reached
 from hsmctl.access.reach_check import missed_hsm_ids, with_check_of_deletion
 from hsmctl.access.recheck import Rechecks
 from hsmctl.aws.cluster import Cluster, Hsm, usual_address
@@ -239,6 +240,7 @@ class ClientUpdates(Service):
             runners[action] = replace(runners[action], run=partial(self._run_and_report, runners[action].run))
 
         def check_result(plan: Plan, results: StepResults) -> None:
+            check_new_hsm_is_reached(plan, results)
             playbook.check_result(plan, results)
             _check_no_host_left_behind(plan, results)
 
@@ -357,6 +359,8 @@ class ClientUpdates(Service):
         for state in hosts.states:  # another cluster can get the addresses that a host had before
             self.use(ExpectedClients).remember(state)
         step_results = {**step_results, **_host_results(cluster, hsms, hosts)}
+        if step.action == ClusterAction.FINISH_REPAIR:
+            step_results |= self.use(NewHsmReach).test(cluster, list(hosts.entries), results)
         if left_behind and required.required_hosts and not required.allow_stale:
             return {**step_results, _LEFT_BEHIND: json.dumps(list(left_behind))}
         return step_results

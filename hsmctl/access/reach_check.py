@@ -2,7 +2,8 @@
 
 What a client reaches (a `ClientPath`) is judged by AWS's paths and by a connection from its host. That is done for the
 plan, before the hosts lose the addresses of the leaving HSMs, and before each deletion. The precondition is
-`no_client_cut_off`. Failed HSMs count neither before nor after, and a replacement is no HSM that a client had.
+`no_client_cut_off`. A failed HSM is none that a client keeps, and one that it had only if its host still connects to
+it. A replacement is no HSM that a client had.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class ReachCheck(Service):
         if not paths or not _needs_check(cluster, leaving, zones):
             return plan
         life = self._life(cluster)
-        paths = self._tested(cluster, paths, leaving, life)
+        paths = self._tested(cluster, paths, leaving, life, buys_first=bool(zones))
         inputs = _ReachInputs(
             leaving=leaving,
             had_two=tuple(path.client for path in paths if path.may_have_two) if zones else None,
@@ -139,18 +140,38 @@ class ReachCheck(Service):
         return self.use(SafetyChecks).life(cluster) if life.doubtful_ids else life
 
     def _tested(
-        self, cluster: Cluster, paths: Sequence[ClientPath], leaving: Collection[str], life: HsmLife
+        self,
+        cluster: Cluster,
+        paths: Sequence[ClientPath],
+        leaving: Collection[str],
+        life: HsmLife,
+        *,
+        buys_first: bool = False,
     ) -> list[ClientPath]:
-        """Return the paths to the HSMs that have not failed, with a connection from each host if one of them leaves."""
-        working = staying_hsms(cluster, (), life.failed_ids)
+        """Return the paths to the HSMs that a client can use, with a connection from each host.
+
+        A dead HSM makes a test wait, so only a host that misses a working HSM tries the failed ones that leave.
+
+        Args:
+            buys_first: Whether the plan is still to add an HSM. In place of failed HSMs, that waits for no test.
+        """
+        working = tuple(staying_hsms(cluster, (), life.failed_ids))
         idle_ids = {hsm.hsm_id for hsm in cluster.hsms if hsm not in working}
-        paths = [path.without(idle_ids) for path in paths]
-        if idle_ids.issuperset(leaving):
-            return paths
-        connections = self.use(ClientConnections).paths(replace(cluster, hsms=tuple(working)), self._hosts(paths))
-        return [
-            with_connections(path, connections[path.client]) if path.client in connections else path for path in paths
-        ]
+        if buys_first and idle_ids.issuperset(leaving):
+            return [path.without(idle_ids) for path in paths]
+        connect = self.use(ClientConnections).paths
+        connections = connect(replace(cluster, hsms=working), self._hosts(paths))
+        lacking_hosts = [host for host, ways in connections.items() if any(way.is_blocked for way in ways.values())]
+        failed = tuple(hsm for hsm in existing_hsms(cluster) if hsm.hsm_id in idle_ids and hsm.hsm_id in leaving)
+        to_failed = connect(replace(cluster, hsms=failed), lacking_hosts) if failed else {}
+        tested_paths = []
+        for path in paths:
+            answering = {hsm_id: way for hsm_id, way in to_failed.get(path.client, {}).items() if way.is_open}
+            tested = path.without(idle_ids - answering.keys())
+            if path.client in connections:
+                tested = with_connections(tested, {**connections[path.client], **answering})
+            tested_paths.append(tested)
+        return tested_paths
 
     def _hosts(self, paths: Iterable[ClientPath]) -> list[str]:
         """Return those of the clients on which hsmctl can run programs."""

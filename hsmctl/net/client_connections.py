@@ -1,4 +1,4 @@
-"""Tests from each client host which HSMs it reaches now. Unlike `net probe`, it stores no result."""
+"""Tests from each client host which HSMs it reaches now. Unlike `net probe`, it stores results only on request."""
 
 from __future__ import annotations
 
@@ -22,20 +22,26 @@ _SHARE_OF_TIME = 1 / 3
 class ClientConnections(Service):
     """A connection counts once its TLS handshake has passed, because a firewall can accept one and then reset it."""
 
-    def paths(self, cluster: Cluster, hosts: Sequence[str]) -> Mapping[str, Mapping[str, PathToHsm]]:
-        """Return each host's path to each HSM, by its id. A host whose sshd forwards nothing tests only TCP."""
-        read = partial(self._test, cluster, hosts)
-        return self.account.read_once(("client connections", cluster.hsms, *hosts), read)
+    def paths(
+        self, cluster: Cluster, hosts: Sequence[str], *, stores: bool = False
+    ) -> Mapping[str, Mapping[str, PathToHsm]]:
+        """Return each host's path to each HSM, by its id. A host whose sshd forwards nothing tests only TCP.
 
-    def _test(self, cluster: Cluster, hosts: Sequence[str]) -> Mapping[str, Mapping[str, PathToHsm]]:
-        results = self._probe(cluster, hosts, ProbeMethod.CHANNEL)
+        Args:
+            stores: Whether `status` is to know the results.
+        """
+        read = partial(self._test, cluster, hosts, stores=stores)
+        return self.account.read_once(("client connections", cluster.hsms, stores, *hosts), read)
+
+    def _test(self, cluster: Cluster, hosts: Sequence[str], *, stores: bool) -> Mapping[str, Mapping[str, PathToHsm]]:
+        results = self._probe(cluster, hosts, ProbeMethod.CHANNEL, stores=stores)
         unforwarded = {
             pair.client
             for pair, outcome in results.items()
             if isinstance(outcome, Ok) and outcome.value.answer is ProbeAnswer.PROHIBITED
         }
         if unforwarded:
-            results |= self._probe(cluster, sorted(unforwarded), ProbeMethod.COMMAND)
+            results |= self._probe(cluster, sorted(unforwarded), ProbeMethod.COMMAND, stores=stores)
         paths: dict[str, dict[str, PathToHsm]] = {}
         for pair in sorted(results):
             by_hsm = paths.setdefault(pair.client, {})
@@ -44,10 +50,10 @@ class ClientConnections(Service):
         return paths
 
     def _probe(
-        self, cluster: Cluster, hosts: Sequence[str], method: ProbeMethod
+        self, cluster: Cluster, hosts: Sequence[str], method: ProbeMethod, *, stores: bool
     ) -> dict[ProbePair, Outcome[ProbeResult]]:
         deadline = self.clock.monotonic() + _SHARE_OF_TIME * seconds_left()
-        return dict(self.use(HostProbes).probe(cluster, hosts, deadline=deadline, method=method, stores=False))
+        return dict(self.use(HostProbes).probe(cluster, hosts, deadline=deadline, method=method, stores=stores))
 
 
 def _path(pair: ProbePair, outcome: Outcome[ProbeResult]) -> PathToHsm:

@@ -501,12 +501,59 @@ def test_an_accepted_loss_of_one_host_does_not_cover_another():
         assert f"{FIRST_HOST} would reach only one HSM" in site.on_first("remove", overrides).err
 
 
-def test_a_failed_hsm_is_none_that_a_host_had():
-    with site_of(3) as site:
+def degrade_first(site):
+    site.team.cloud.set_state(site.cluster.cluster_id, site.first_ids[0], HsmState.DEGRADED)
+    site.team.cloud.timeline.sleep(10 * MINUTE)
+
+
+def test_a_repair_keeps_a_failed_hsm_that_a_host_still_uses_until_it_reaches_the_new_one():
+    with site_of(2) as site:
         site.admit_only(0, 1)
-        site.team.cloud.set_state(site.cluster.cluster_id, site.first_ids[0], HsmState.DEGRADED)
-        site.team.cloud.timeline.sleep(10 * MINUTE)
-        assert site.on_first("replace", "--repair").code == ExitCode.OK
+        degrade_first(site)
+        addresses = site.host.addresses
+        stopped = site.on_first("replace", "--repair --allow-last-copy test")
+        assert f"{SECOND_HOST} would reach only one HSM" in stopped.err
+        assert site.first_ids[0] in site.cluster.hsms
+        assert site.host.addresses == addresses
+        site.admits = lambda hsm_id: True
+        assert site.on_first("replace", "--repair --allow-last-copy test").code == ExitCode.OK
+
+
+def test_a_repair_ends_with_the_host_that_reaches_neither_hsm_and_status_keeps_that():
+    with site_of(2) as site:
+        site.admit_only(1)
+        degrade_first(site)
+        ended = site.on_first("replace", "--repair --allow-last-copy test")
+        assert ended.code == ExitCode.PARTIAL
+        assert f"{SECOND_HOST} cannot reach the new HSM" in ended.err
+        assert site.first_ids[0] not in site.cluster.hsms
+        site.team.cloud.timeline.sleep(HOUR)
+        status = site.laptop.run("status orders")
+        assert status.code == ExitCode.NO
+        assert f"the connection test from {SECOND_HOST}" in status.out
+        site.admits = lambda hsm_id: True
+        assert site.laptop.run(f"net probe orders --client {SECOND_HOST}").code == ExitCode.OK
+        assert site.laptop.run("status orders").code == ExitCode.OK
+
+
+def test_a_repeated_repair_tests_the_hsm_of_its_first_run():
+    with site_of(2) as site:
+        site.admit_only(0, 1)
+        degrade_first(site)
+        site.on_first("replace", "--repair --allow-last-copy test")
+        site.admit_only(1)
+        assert "cannot reach the new HSM" in site.on_first("replace", "--repair --allow-last-copy test").err
+
+
+def test_no_host_waits_for_a_failed_hsm_if_it_reaches_all_others():
+    with site_of(2) as site:
+        tried_ids = set()
+        site.admits = lambda hsm_id: tried_ids.add(hsm_id) or True
+        degrade_first(site)
+        site.on_first("replace", "--repair --allow-last-copy test --dry-run")
+        assert tried_ids == set()
+        assert site.on_first("replace", "--repair --allow-last-copy test").code == ExitCode.OK
+        assert tried_ids == {*site.cluster.hsms}
 
 
 @pytest.mark.parametrize("has_failed", [True, False])

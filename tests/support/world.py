@@ -299,7 +299,7 @@ class World:
         else:
             connection.outside[ClientConnections] = SimpleNamespace(paths=self._connections)
 
-    def _connections(self, cluster, hosts):
+    def _connections(self, cluster, hosts, *, stores=False):
         reached = PathToHsm(NetVerdict.REACHABLE)
         missed = PathToHsm(NetVerdict.BLOCKED, "could not connect")
         open_ids = {host: self.open_hsm_ids(host, cluster) for host in hosts}
