@@ -18,7 +18,7 @@ from hsmctl.base.findings import Finding, FindingLevel
 from hsmctl.base.secret import Secret, Source, SourceKind
 from hsmctl.connection import Connection
 from hsmctl.integration.host_steps import handshake_findings
-from hsmctl.integration.io.certificates import certificates_in, chain_finding, read_certificates
+from hsmctl.integration.io.certificates import certificates_in, chain_finding, purpose_findings, read_certificates
 from hsmctl.integration.io.shell_host import ServiceHost
 from hsmctl.integration.rules import host_checks, key_checks, oracle
 from hsmctl.integration.rules.deletion_warnings import MASTER_KEY_SEEN, journal_fields
@@ -235,7 +235,9 @@ class IntegrationInspection:
         installed = read_certificates(self._files.get(path, HostFile()).content, path)
         now = self.connection.clock.now()
         yield key_checks.certificate_finding(self.one, key, installed[0], public_key, now)
-        yield chain_finding(self.one, key, "".join(certificate.pem for certificate in installed), now)
+        sent_pem = "".join(certificate.pem for certificate in installed)
+        yield chain_finding(self.one, key, sent_pem, now)
+        yield from purpose_findings(self.one, key, sent_pem, now)
         if self.one.library is HsmLibrary.SUNPKCS11:  # it takes the issuers from the token, not from the file
             cluster_id = self.one.cluster_id
             delete = Command(

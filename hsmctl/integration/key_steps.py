@@ -28,6 +28,7 @@ from hsmctl.integration.io.certificates import (
     certificates_in,
     chain_finding,
     complete_chain,
+    purpose_findings,
     read_certificates,
     root_of,
     with_known_root,
@@ -40,9 +41,10 @@ from hsmctl.integration.rules.libraries import check_algorithm
 from hsmctl.integration.rules.options import KEY_TYPES, IntegrationOptions, check_form
 from hsmctl.integration.rules.steps import IntegrationAction
 from hsmctl.integration.service_keys import ServiceKeys, name_of
+from hsmctl.key.changing.renew import is_saved_certificate
 from hsmctl.key.io.alternative_names import alternative_names
 from hsmctl.key.io.chains import is_root
-from hsmctl.key.io.continuity import BreakKind
+from hsmctl.key.io.continuity import Break, BreakKind, renewal_checks
 from hsmctl.key.io.key_files import KeyFormats
 from hsmctl.key.io.namesakes import new_namesakes
 from hsmctl.key.io.subjects import parse_subject
@@ -140,6 +142,34 @@ class KeyPlanner:
                     [issuers_finding],
                 )
 
+    def certificate_guards(self, integration: Integration) -> Iterator[Precondition]:
+        """Yield the refusals of a new certificate that drops a name or a purpose, or that clients would refuse."""
+        source = self.options.certificates
+        fix = "ask the CA for a certificate like the installed one"
+        if not source.files:
+            fix = "give --server-name for each name; for other purposes, use --csr-out FOLDER and then --cert FILE"
+        for key in integration.keys:
+            if refusals := list(renewal_checks(key.label, self._breaks(integration, key), fix)):
+                yield from refusals
+            elif source.files and key.certificate:
+                for finding in purpose_findings(integration, key, key.certificate, self.connection.clock.now()):
+                    yield Precondition.breaking(
+                        what=f"the certificate of {key.label} permits a TLS server",
+                        problem=f"cannot serve {', '.join(integration.server_names)}",
+                        why=finding.says,
+                        fix="ask the CA for a server certificate",
+                        harmed=[key.label],
+                    )
+
+    def _breaks(self, integration: Integration, key: ServiceKey) -> list[Break]:
+        """Return what the key's new certificate breaks. Going back to a saved one needs no override."""
+        renewal = self._renewal(integration, key)
+        breaks = renewal.breaks() if renewal else []
+        files = self.options.certificates.files
+        if files and all(is_saved_certificate(self.connection.settings, file) for file in files):
+            return [found._replace(needs_override=False) for found in breaks]
+        return breaks
+
     def _renewal(self, integration: Integration, key: ServiceKey) -> ServiceRenewal | None:
         """Return the change of a key's certificate; None if no certificate is installed, or none is given or issued."""
         source = self.options.certificates
@@ -170,14 +200,14 @@ class KeyPlanner:
         )
 
     def warnings(self, integration: Integration) -> Iterator[str]:
-        """Warn of each chain that lacks an issuer, of what a renewal breaks, and of options without effect."""
+        """Warn of each chain that lacks an issuer, of what a renewal may break, and of options without effect."""
         source = self.options.certificates
         has_options = source.subject or source.days
         if has_options and not (source.ca_key or source.self_signed):
             yield "--days and --subject have no effect, because no certificate is issued"
         for key in integration.keys:
             renewal = self._renewal(integration, key)
-            breaks = renewal.breaks() if renewal else []
+            breaks = [fault for fault in self._breaks(integration, key) if not fault.needs_override]
             if key.certificate:
                 finding = chain_finding(integration, key, key.certificate, self.connection.clock.now())
                 if finding.level is FindingLevel.WARN:

@@ -238,6 +238,7 @@ class IntegrationPlans(Service):
                 required(*NO_FILE_REPLACED, [foreign_finding(integration, foreign_paths)]),
                 *preconditions_of(findings),
                 *key_planner.preconditions(integration),
+                *key_planner.certificate_guards(integration),
             ),
             (
                 *_loss_warnings(before, integration),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from support.key.holders import Holder, hosts, purposes
+from support.key.holders import Holder, hosts, purposes, usage
 from support.key.outside_ca import as_pem
 
 from hsmctl.base.errors import ExitCode
@@ -92,12 +92,44 @@ def test_a_root_that_has_a_new_key_is_not_kept(web):
     ("renewed", "words"),
     [
         (site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH), days=90, subject="CN=a.test,O=New"), None),
-        (site(ISSUING, purposes(ExtendedKeyUsageOID.CLIENT_AUTH)), "only clientAuth"),
         (site(None), "self-signed"),
     ],
 )
 def test_a_server_is_warned_only_of_what_its_clients_mind(web, renewed, words):
     assert [words in warning for warning in warnings_of(apply(web, renewed))] == ([True] if words else [])
+
+
+FOR_CLIENTS = purposes(ExtendedKeyUsageOID.CLIENT_AUTH)
+
+
+def test_a_certificate_for_clients_needs_the_override_and_then_fails_the_check(web):
+    served = web.host.files[SERVED].content
+    assert "only clientAuth" in apply(web, site(ISSUING, FOR_CLIENTS), code=ExitCode.CONFLICT)
+    assert web.host.files[SERVED].content == served
+    apply(web, site(ISSUING, FOR_CLIENTS), options="--allow-break test")
+    assert "not serverAuth" in web.problems()["purpose"]
+    web.do("integration apply web")
+    apply(web, site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)))
+    assert "purpose" not in web.problems()
+    assert not warnings_of(apply(web, site(ISSUING, purposes(ExtendedKeyUsageOID.SERVER_AUTH))))
+
+
+@pytest.mark.parametrize(
+    "chain",
+    [
+        [site(ISSUING, FOR_CLIENTS), ISSUING_CERTIFICATE],
+        [site(ISSUING), ISSUING.certificate(ROOT, FOR_CLIENTS)],
+        [site(ISSUING, usage("content_commitment")), ISSUING_CERTIFICATE],
+    ],
+)
+def test_a_first_certificate_must_permit_a_server(world, chain):
+    assert "clients refuse" in apply(world, *chain, options=NGINX, code=ExitCode.CONFLICT)
+
+
+def test_a_signer_is_not_renewed_as_a_server(world):
+    signer = site(ISSUING, purposes(ExtendedKeyUsageOID.CODE_SIGNING))
+    apply(world, signer, ISSUING_CERTIFICATE, options="--product java --user app --key site --server-name a.test")
+    assert "no longer codeSigning" in world.do("integration plan web --ca-key issuing", ExitCode.CONFLICT).out
 
 
 def test_a_server_does_not_mind_an_issuer_with_a_new_key(web):
@@ -191,7 +223,8 @@ def test_a_stored_issuer_that_does_not_fit_leaves_java_without_any(world):
 def test_a_name_that_other_sites_may_use_is_missed(world, source):
     apply(world, site(ISSUING, hosts("a.test", "b.test")), ISSUING_CERTIFICATE, options=NGINX)
     Path("new.pem").write_bytes(as_pem([site(ISSUING)]))
-    assert "not valid for b.test" in world.do(f"integration plan web {source}").out
+    assert "not valid for b.test" in world.do(f"integration plan web {source}", ExitCode.CONFLICT).out
+    world.do(f"integration plan web {source} --allow-break unused")
 
 
 @pytest.mark.parametrize("source", ["--self-signed", "--ca-key ca --ca-cert ca.pem"])

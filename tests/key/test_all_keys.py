@@ -235,5 +235,7 @@ def test_the_reason_for_locking_a_key_is_recorded(world, tmp_path):
     assert refused.code == ExitCode.CONFLICT
     assert refused.err.index("user change-password crypto_user") < refused.err.index("quorum register crypto_user")
     assert run(world, tmp_path, f"{line} --allow-break obsolete").code == ExitCode.OK
-    (operation,) = run(world, tmp_path, "operation list --all -o name").out.split()
-    assert "obsolete" in run(world, tmp_path, f"operation show {operation} -o json").out
+    (started,) = (record for record in world.journal.written if record["kind"] == "operation-started")
+    assert [(check.waiver, check.waived) for check in started["plan"].checks if check.waived] == [
+        ("--allow-break", "obsolete")
+    ]

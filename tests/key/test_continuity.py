@@ -40,7 +40,7 @@ def breaks(old, new, before=(), after=None, **options):
 def check(found, words):
     """There is one break with these words, or none if they are empty."""
     assert len(found) == bool(words), found
-    assert all(words in says for _, says in found), found
+    assert all(words in fault.says for fault in found), found
 
 
 def leaf(*extensions, **options):
@@ -57,7 +57,7 @@ def levels(count):
         (leaf(), leaf(), ""),
         (leaf(), leaf(days=399), "expires earlier"),
         (leaf(), leaf(days=399.9999), ""),
-        (leaf(), leaf(subject="CN=shop"), "another subject: CN=shop instead of CN=www"),
+        (leaf(hosts("a.test")), leaf(hosts("a.test"), subject="CN=shop"), "another subject: CN=shop instead of CN=www"),
         (leaf(hosts("a.test", "b.test")), leaf(hosts("a.test")), "not valid for b.test"),
         (leaf(hosts("a.test")), leaf(hosts("A.test", "b.test")), ""),
         (leaf(hosts("a.b.test")), leaf(hosts("*.b.test")), ""),
@@ -232,3 +232,38 @@ def test_a_chain_takes_the_issuer_whose_key_identifier_is_named():
 
 def test_a_spare_with_another_key_identifier_is_not_taken():
     assert not CertificateChain.of(leaf(), [], NOW, [ISSUING.certificate(ROOT, OTHER_IDENTIFIER)]).path[1:]
+
+
+SERVER_OF_ISSUING = leaf(hosts("a.example"), purposes(TLS, CLIENT))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "stored", "needs_override"),
+    [
+        (leaf(hosts("a.test", "b.test")), leaf(hosts("a.test")), (), True),
+        (leaf(), leaf(subject="CN=www.exmaple.ca"), (), True),
+        (leaf(purposes(CODE)), leaf(purposes(CODE), subject="CN=Example"), (), False),
+        (leaf(purposes(CODE)), leaf(purposes(TLS)), (), True),
+        (leaf(purposes(TLS, CLIENT)), leaf(purposes(TLS)), (), False),
+        (leaf(purposes(TLS, CLIENT)), leaf(purposes(CLIENT), hosts("www.example.ca")), (), True),
+        (leaf(purposes(CLIENT)), leaf(purposes(TLS)), (), True),
+        (leaf(purposes(TLS, CODE)), leaf(purposes(TLS)), (), True),
+        (leaf(), leaf(purposes(TLS)), (), False),
+        (leaf(hosts("a.test")), leaf(hosts("a.test"), purposes(CLIENT)), (), True),
+        (leaf(subject="CN=Signer"), leaf(purposes(TLS), subject="CN=Signer"), (), True),
+        (leaf(), leaf(usage("key_encipherment")), (), True),
+        (leaf(), leaf(IS_CA), (), True),
+        (leaf(), leaf(days=30), (), False),
+        (ROOT_CERTIFICATE, ROOT.certificate(subject="CN=Root 2"), (), True),
+        (ROOT_CERTIFICATE, ROOT.certificate(None, usage("key_cert_sign")), (), True),
+        (ROOT.certificate(None, purposes(TLS, CODE)), ROOT.certificate(None, purposes(TLS)), (), True),
+        (ROOT_CERTIFICATE, ROOT.certificate(None, levels(0)), (), False),
+        (ROOT_CERTIFICATE, ROOT.certificate(None, levels(0)), [ISSUING_CERTIFICATE], True),
+        (ISSUING_CERTIFICATE, ISSUING.certificate(ROOT, ONLY_TEST), (), False),
+        (ISSUING_CERTIFICATE, ISSUING.certificate(ROOT, ONLY_TEST), [SERVER_OF_ISSUING], True),
+        (ISSUING_CERTIFICATE, ISSUING.certificate(ROOT, purposes(CODE)), [SERVER_OF_ISSUING], True),
+        (ISSUING_CERTIFICATE, ISSUING.certificate(ROOT, purposes(TLS)), [SERVER_OF_ISSUING], False),
+    ],
+)
+def test_only_a_certain_loss_needs_the_override(old, new, stored, needs_override):
+    assert max(fault.needs_override for fault in breaks(old, new, stored)) == needs_override

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 import click
 
 from hsmctl.base.errors import ExitCode
+from hsmctl.change.rules.interlock import BREAK_WAIVER
 from hsmctl.change.rules.plan import Plan
-from hsmctl.cli.change import ChangeOptions, changes, run_change
+from hsmctl.cli.change import ChangeOptions, allow_break_option, changes, may_break, run_change
 from hsmctl.cli.change_view import PlanShown, plan_document, plan_lines, short_plan_lines
 from hsmctl.cli.session import Session
 from hsmctl.cli.time_limit import time_limited
@@ -35,13 +36,15 @@ class IntegrationPlanShown:
 
 @verb("plan", "hsmctl integration plan web --product nginx --server-name a.test --generate ec --self-signed")
 @with_integration_options
+@allow_break_option
 @time_limited()
-def plan(session: Session, wanted: IntegrationOptions) -> int:
+def plan(session: Session, wanted: IntegrationOptions, allow_break: str) -> int:
     """Show what `integration apply` would do, with every line that it would write."""
     session.check_account()
     planned = _plan_service(session).apply(wanted)
     playbook = session.areas.playbook(session.connection, planned.plan.noun)
     checked_plan = session.connection.operations.with_preconditions(planned.plan, playbook)
+    checked_plan = checked_plan.with_waivers({BREAK_WAIVER: allow_break})
     document = IntegrationPlanShown(plan=plan_document(checked_plan), files=planned.differences)
     return session.show(
         _plan_view(session.out.runnable(checked_plan)),
@@ -59,6 +62,7 @@ def plan(session: Session, wanted: IntegrationOptions) -> int:
 )
 @with_integration_options
 @changes
+@may_break
 def apply(session: Session, wanted: IntegrationOptions, options: ChangeOptions) -> int:
     """Configure a server or program to use keys on the HSM, or change or repair that setup.
 

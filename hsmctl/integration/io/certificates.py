@@ -7,6 +7,7 @@ those on the host. Certificates are passed as PEM text.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -14,6 +15,7 @@ from datetime import datetime
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hsmctl.base.certificate_signatures import issuer_of, subject_of
 from hsmctl.base.command import Blank
@@ -21,10 +23,11 @@ from hsmctl.base.errors import Conflict
 from hsmctl.base.findings import Finding
 from hsmctl.base.text_format import printable
 from hsmctl.integration.rules.finding import bad, ok, warn
-from hsmctl.integration.rules.integration import Integration, ServiceKey
+from hsmctl.integration.rules.integration import SERVERS, Integration, ServiceKey
 from hsmctl.integration.rules.key_checks import ServiceCertificate
 from hsmctl.key.io.certificates import extension
 from hsmctl.key.io.chains import CertificateChain, is_root, paths_of
+from hsmctl.key.io.requested_extensions import names_of, usages_of
 
 
 def read_certificates(pem: str, source: str) -> list[ServiceCertificate]:
@@ -128,6 +131,30 @@ def chain_finding(integration: Integration, key: ServiceKey, sent_pem: str, now:
         "that they trust"
     )
     return warn(check_name, message, fix)
+
+
+def purpose_findings(integration: Integration, key: ServiceKey, sent_pem: str, now: datetime) -> Iterator[Finding]:
+    """Yield an error if a web server's certificate, or one of its CAs, does not permit a TLS server.
+
+    Args:
+        sent_pem: The key's certificate, followed by the issuers that the server sends.
+    """
+    if integration.product not in SERVERS:
+        return
+    first, *others = x509.load_pem_x509_certificates((sent_pem + key.root).encode())
+    chain = _path_to_root(first, others, now) or CertificateChain.of(first, others, now)
+    install = integration.command("apply").with_changes(options={"--cert": Blank("FILE")})
+    fix = "ask the CA for a server certificate, then: " + install
+    refused = f"clients refuse the certificate of {key.label}"
+    for member in chain.path:
+        purposes = extension(member, x509.ExtendedKeyUsage)
+        if purposes and ExtendedKeyUsageOID.SERVER_AUTH not in purposes:
+            limited = "it" if member == first else f"its issuer {printable(subject_of(member).rfc4514_string())}"
+            yield bad("purpose", f"{refused}: {limited} permits only {names_of(purposes)}, and not serverAuth", fix)
+            return
+    usage = extension(first, x509.KeyUsage)
+    if usage and not (usage.digital_signature or usage.key_encipherment or usage.key_agreement):
+        yield bad("purpose", f"{refused}: its key usage permits only {', '.join(usages_of(usage))}", fix)
 
 
 def _path_to_root(first: x509.Certificate, others: list[x509.Certificate], now: datetime) -> CertificateChain | None:

@@ -14,8 +14,9 @@ from hsmctl.base.text_format import printable
 from hsmctl.integration.io.certificates import certificates_in
 from hsmctl.integration.rules.integration import SERVERS, HsmLibrary, Integration, ServiceKey
 from hsmctl.key.io.alternative_names import alternative_names
+from hsmctl.key.io.certificates import extension
 from hsmctl.key.io.chains import CertificateChain, is_root
-from hsmctl.key.io.continuity import Break, BreakKind, Continuity, name_breaks, self_signed_break
+from hsmctl.key.io.continuity import Break, BreakKind, Continuity, name_breaks, self_signed_break, server_profile_breaks
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,9 +72,12 @@ class ServiceRenewal:
         if self._new_chain:
             yield from continuity.addition_breaks(self._new_chain[0], self._old)
             yield from continuity.chain_breaks(self._old, self._new_chain[0])
+            if self.integration.product not in SERVERS and not is_root(self._old):
+                yield from server_profile_breaks(self._old)
         elif not is_root(self._old):
             yield self_signed_break(self._old)
-        yield from name_breaks(self._old, [*_names_for(self.integration.server_names), *retired])
+        old_names = extension(self._old, x509.SubjectAlternativeName) or ()
+        yield from name_breaks(old_names, [*_names_for(self.integration.server_names), *retired])
 
     def _continuity(self) -> Continuity:
         installed = predecessor(self.before, self.key)

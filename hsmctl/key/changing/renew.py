@@ -16,6 +16,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, NotFound, Partial, Unreachable, reason
 from hsmctl.base.pem import PemBlock
 from hsmctl.base.private_files import private_folder, write_private
+from hsmctl.base.settings import Settings
 from hsmctl.cluster.certificate_notes import CertificateNotes
 from hsmctl.cluster.guards import Guards
 from hsmctl.connection import Service
@@ -129,7 +130,7 @@ class CertificateRenewal(Service):
         old = renewal.replacement.old
         if old is None:
             return [], []
-        is_way_back = Path(file).resolve().parent == self._saved_folder.resolve()
+        is_way_back = is_saved_certificate(self.connection.settings, file)
         for why in validity_warnings(replace(renewal.certificate, certificates=()), self.clock.now()):
             if not is_way_back:
                 raise _refusal(old, why, "give a certificate that is valid now")
@@ -218,6 +219,11 @@ class CertificateRenewal(Service):
     @property
     def _saved_folder(self) -> Path:
         return self.connection.settings.state_folder / SAVED_FOLDER
+
+
+def is_saved_certificate(settings: Settings, file: str) -> bool:
+    """Return whether a renewal has saved this file as the way back."""
+    return Path(file).resolve().parent == (settings.state_folder / SAVED_FOLDER).resolve()
 
 
 def _refusal(old: Key, why: str, hint: str) -> Conflict:

@@ -19,7 +19,7 @@ from hsmctl.key.io.certificates import extension
 from hsmctl.key.io.requested_extensions import PURPOSE_OIDS
 from hsmctl.key.rules.issuing import CertificateProfile
 
-_HOST_NAME = re.compile(r"[\w-]+(\.[\w-]+)+", re.ASCII)
+HOST_NAME = re.compile(r"[\w-]+(\.[\w-]+)+", re.ASCII)
 _URI_HOST = re.compile(r"[^:]+://(?:[^/@]*@)?([^/:?#]+)")
 
 
@@ -61,7 +61,7 @@ def _constrained_names(
     has_host = any(isinstance(name, x509.DNSName) for name in names)
     for attribute in subject:
         value = str(attribute.value)
-        if attribute.oid == NameOID.COMMON_NAME and not (is_ca or has_host) and _HOST_NAME.fullmatch(value):
+        if attribute.oid == NameOID.COMMON_NAME and not (is_ca or has_host) and HOST_NAME.fullmatch(value):
             names.append(x509.DNSName(value))
         elif attribute.oid == NameOID.EMAIL_ADDRESS and re.fullmatch(r"[\w.+-]+@[\w.-]+", value, re.ASCII):
             names.append(x509.RFC822Name(value))

@@ -1,7 +1,9 @@
 """Compares a certificate with the one that it replaces, and names what worked before and will not work afterwards.
 
-`key cert import`, `key import` and `integration apply` all ask this one rule. It only finds the breaks; each command
-decides which it refuses, and which do not concern it. `before` and `after` are the certificates from which a verifier
+`key cert import`, `key import` and `integration apply` all ask this one rule. It finds the breaks, and says which of
+them need the override; each command decides which do not concern it.
+
+`before` and `after` are the certificates from which a verifier
 builds its chains: those on a token, or those that a server sends and its root.
 """
 
@@ -14,15 +16,16 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from cryptography import x509
-from cryptography.x509.oid import NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hsmctl.base.certificate_signatures import identifier_mismatch, is_issued_by, issuer_of, subject_of
 from hsmctl.base.text_format import join_first_names, printable
+from hsmctl.change.rules.precondition import Precondition
 from hsmctl.key.io.alternative_names import name_text
 from hsmctl.key.io.certificates import extension, is_authority
 from hsmctl.key.io.chains import CertificateChain, has_same_key, is_root, may_issue, paths_of, readable_certificates
-from hsmctl.key.io.constraints import constraint_violations
-from hsmctl.key.io.requested_extensions import names_of, usages_of
+from hsmctl.key.io.constraints import HOST_NAME, constraint_violations
+from hsmctl.key.io.requested_extensions import PURPOSE_OIDS, names_of, usages_of
 from hsmctl.key.io.subjects import subject_difference
 from hsmctl.key.rules.ca_keys import sounds_like_ca
 from hsmctl.key.rules.issuing import CertificateProfile
@@ -50,6 +53,8 @@ class Break(NamedTuple):
 
     kind: BreakKind
     says: str
+    needs_override: bool = False
+    """Whether a name, a purpose or an issued certificate is certainly lost. The other breaks are only warnings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,7 +98,8 @@ class Continuity:
         else:
             yield from self.chain_breaks(old, new)
         if not acts_as_ca(old, self.before):
-            yield from name_breaks(old, [*(extension(new, x509.SubjectAlternativeName) or ()), *retired_names])
+            names = extension(new, x509.SubjectAlternativeName) or _hosts_in_subject(new)
+            yield from name_breaks(_certified_names(old), [*names, *retired_names])
         if self._was_ca(old, new):
             yield from authority_breaks(old, new, self.before)
         else:
@@ -111,7 +117,8 @@ class Continuity:
             if not is_root(added) and any(is_root(ca) and _stands_for(added, ca) for ca in earlier):
                 continue  # a cross-certificate often permits less than the root, which clients keep
             differences = [list(authority_breaks(ca, added, self.before)) for ca in earlier]
-            yield from min(differences, key=len, default=())  # it is enough to continue one of them
+            # It is enough to continue one of them. They stay, so nothing is certainly lost.
+            yield from (found._replace(needs_override=False) for found in min(differences, key=len, default=()))
 
     def chain_breaks(self, old: x509.Certificate, start: x509.Certificate) -> Iterator[Break]:
         """Yield a break if the chain from `start` does not lead where that of `old` did.
@@ -178,6 +185,18 @@ class Continuity:
         return is_root(old) and is_real and not self._was_ca(old, new)
 
 
+def renewal_checks(certificate: str, breaks: Iterable[Break], fix: str) -> Iterator[Precondition]:
+    """Yield the refusal of a renewal if one of its breaks needs the override."""
+    if losses := [found for found in breaks if found.needs_override]:
+        yield Precondition.breaking(
+            what=f"the renewal of {certificate} keeps every name and purpose",
+            problem=f"cannot replace the certificate of {certificate}",
+            why="; ".join(found.says for found in losses),
+            fix=fix,
+            harmed=[certificate],
+        )
+
+
 def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certificates) -> Iterator[Break]:
     """Yield why certificates that a CA has issued under `old` would not verify under `new`.
 
@@ -187,10 +206,14 @@ def authority_breaks(old: x509.Certificate, new: x509.Certificate, known: _Certi
     victims = f"what {_name(old)} has issued"
     if issued:
         victims += f", such as {join_first_names(sorted(set(map(_name, issued))), 3)},"
-    if why := _identity_change(old, new, issued):
-        yield Break(BreakKind.ISSUED, f"{victims} will not verify under its new certificate: {why}")
+    if why := _identity_change(old, new, issued) or _newly_forbidden(old, new, issued):
+        yield Break(
+            BreakKind.ISSUED, f"{victims} will not verify under its new certificate: {why}", needs_override=True
+        )
     elif why := _likely_change(old, new, issued):
-        yield Break(BreakKind.ISSUED, f"{victims} may not verify under its new certificate: {why}")
+        says = f"{victims} may not verify under its new certificate: {why}"
+        is_lost = _drops_listed_purpose(old, new) or bool(_lost_usage(old, new, "cRLSign"))
+        yield Break(BreakKind.ISSUED, says, needs_override=is_lost)
 
 
 def self_signed_break(old: x509.Certificate) -> Break:
@@ -200,18 +223,40 @@ def self_signed_break(old: x509.Certificate) -> Break:
     return Break(BreakKind.ROOT, says)
 
 
-def name_breaks(old: x509.Certificate, names: Iterable[x509.GeneralName]) -> Iterator[Break]:
-    """Yield a break if `names` do not cover all alternative names of `old`."""
+def name_breaks(old_names: Iterable[x509.GeneralName], names: Iterable[x509.GeneralName]) -> Iterator[Break]:
+    """Yield a break if `names` do not cover all those of the old certificate."""
     kept = {name_text(name).lower() for name in names}
     lost = []
-    for name in extension(old, x509.SubjectAlternativeName) or ():
+    for name in old_names:
         covering = {name_text(name).lower()}
         if isinstance(name, x509.DNSName):
             covering.add(f"*.{name.value.lower().partition('.')[2]}")
         if kept.isdisjoint(covering):
             lost.append(name_text(name))
     if lost:
-        yield Break(BreakKind.NAMES, f"the new certificate is not valid for {printable(', '.join(lost))}")
+        says = f"the new certificate is not valid for {printable(', '.join(lost))}"
+        yield Break(BreakKind.NAMES, says, needs_override=True)
+
+
+def server_profile_breaks(old: x509.Certificate) -> Iterator[Break]:
+    """Yield a break if a certificate that permits only serverAuth would lack a purpose that `old` lists."""
+    if lost := _dropped_purposes(old, [ExtendedKeyUsageOID.SERVER_AUTH]):
+        says = f"the new certificate has another purpose: it permits serverAuth, but no longer {names_of(lost)}"
+        yield Break(BreakKind.PURPOSE, says, needs_override=True)
+
+
+def _certified_names(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    """Return the alternative names. Without any, OpenSSL and Java take a server's common name for its host."""
+    names = extension(certificate, x509.SubjectAlternativeName)
+    purposes = extension(certificate, x509.ExtendedKeyUsage)
+    if names or (purposes and ExtendedKeyUsageOID.SERVER_AUTH not in purposes):
+        return list(names or ())
+    return _hosts_in_subject(certificate)
+
+
+def _hosts_in_subject(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    common_names = (str(name.value) for name in subject_of(certificate).get_attributes_for_oid(NameOID.COMMON_NAME))
+    return [x509.DNSName(name) for name in common_names if HOST_NAME.fullmatch(name)]
 
 
 def _leaf_breaks(old: x509.Certificate, new: x509.Certificate, purpose: _Purpose) -> Iterator[Break]:
@@ -219,9 +264,56 @@ def _leaf_breaks(old: x509.Certificate, new: x509.Certificate, purpose: _Purpose
         subjects = f"{_name(new) or 'none'} instead of {_name(old) or 'none'}"
         yield Break(BreakKind.SUBJECT, f"the new certificate has another subject: {subjects}")
     if is_authority(new) and not is_authority(old):
-        yield Break(BreakKind.PURPOSE, "the new certificate is a CA certificate, and the old one was not")
-    elif why := _lost_purposes(old, new, purpose) or _lost_usage(old, new, "digitalSignature"):
-        yield Break(BreakKind.PURPOSE, f"the new certificate has another purpose: {why}")
+        says = "the new certificate is a CA certificate, and the old one was not"
+        yield Break(BreakKind.PURPOSE, says, needs_override=True)
+    elif why := _lost_usage(old, new, "digitalSignature"):
+        yield Break(BreakKind.PURPOSE, f"the new certificate has another purpose: {why}", needs_override=True)
+    elif why := _lost_purposes(old, new, purpose):
+        is_lost = not _stays_a_server(old, new)
+        yield Break(BreakKind.PURPOSE, f"the new certificate has another purpose: {why}", needs_override=is_lost)
+
+
+def _stays_a_server(old: x509.Certificate, new: x509.Certificate) -> bool:
+    """Return whether a server's certificate loses at most clientAuth, which public CAs no longer give."""
+    if extension(old, x509.ExtendedKeyUsage):
+        return not _drops_listed_purpose(old, new)
+    has_host = any(isinstance(name, x509.DNSName | x509.IPAddress) for name in _certified_names(old))
+    return has_host and ExtendedKeyUsageOID.SERVER_AUTH in (extension(new, x509.ExtendedKeyUsage) or ())
+
+
+def _drops_listed_purpose(old: x509.Certificate, new: x509.Certificate) -> bool:
+    """Return whether an extended key usage of `old` is lost, other than clientAuth beside serverAuth."""
+    purposes = extension(new, x509.ExtendedKeyUsage)
+    if purposes is None:
+        return False
+    return bool(_dropped_purposes(old, list(purposes)))
+
+
+def _dropped_purposes(old: x509.Certificate, kept: Sequence[x509.ObjectIdentifier]) -> list[x509.ObjectIdentifier]:
+    listed = extension(old, x509.ExtendedKeyUsage) or ()
+    if ExtendedKeyUsageOID.SERVER_AUTH in listed and ExtendedKeyUsageOID.SERVER_AUTH in kept:
+        kept = [*kept, ExtendedKeyUsageOID.CLIENT_AUTH]
+    return [oid for oid in listed if oid not in kept]
+
+
+def _newly_forbidden(old: x509.Certificate, new: x509.Certificate, issued: _Certificates) -> str:
+    """Return what `new` forbids in a certificate that the CA has issued, and `old` permits; empty if nothing."""
+    for certificate in issued:
+        names = extension(certificate, x509.SubjectAlternativeName) or ()
+        listed = extension(certificate, x509.ExtendedKeyUsage) or ()
+        purposes = [purpose for purpose, oid in PURPOSE_OIDS.items() if oid in listed]
+        if CertificateProfile.SERVER in purposes:
+            purposes = [purpose for purpose in purposes if purpose is not CertificateProfile.CLIENT]
+        if is_authority(certificate):
+            purposes = [CertificateProfile.CA]
+            if _path_length(new) == 0 != _path_length(old):
+                return "its path length is 0, which permits no CA below it"
+        before, after = (
+            list(constraint_violations([ca], subject_of(certificate), names, purposes)) for ca in (old, new)
+        )
+        if after and not before:
+            return after[0]
+    return ""
 
 
 def _identity_change(old: x509.Certificate, new: x509.Certificate, issued: _Certificates) -> str:
