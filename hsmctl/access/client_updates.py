@@ -28,7 +28,7 @@ from hsmctl.base.command import SAME_CLUSTER, Command, OptionAdvice, waive
 from hsmctl.base.errors import HsmctlError, Partial, Unreachable
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out
-from hsmctl.base.polling import Wait
+from hsmctl.base.polling import Wait, outlast_outage
 from hsmctl.base.text_format import list_names
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.playbook import Run, checked_by_step
@@ -346,12 +346,12 @@ class ClientUpdates(Service):
         step_results = yield from run(step, results)
         if ClusterAddresses.of(step.inputs).cluster_addresses is None:
             return step_results
-        cluster = self.account.cluster(results["cluster_id"])
+        cluster = yield from outlast_outage(partial(self.account.cluster, results["cluster_id"]), self.clock)
         hsms = _remaining_hsms(cluster, ())
         if not hsms:  # a parked cluster has no addresses to configure
             return step_results
         yield "reading the client hosts"
-        hosts = self._read_and_classify_hosts(cluster)
+        hosts = yield from outlast_outage(partial(self._read_and_classify_hosts, cluster), self.clock)
         required = ReportInputs.of(step.inputs)
         left_behind = self._hosts_without_valid_address(cluster, hsms, hosts, required)
         self._store_problems(cluster, hsms, hosts, left_behind)

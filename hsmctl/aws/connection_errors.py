@@ -10,6 +10,7 @@ import ssl
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from hsmctl.aws.foreign_answers import PROXY_DENIALS
 from hsmctl.base.errors import Unreachable
 
 _CHECK_ADDRESSES = "check the endpoint URL and the proxy (HTTPS_PROXY, NO_PROXY)"
@@ -74,7 +75,9 @@ def proxy_error(action: str, error: BaseException) -> Unreachable:
     *_, first_cause = _causes(error)
     if isinstance(first_cause, OSError):
         why += f" ({first_cause.strerror or first_cause})"
-    return Unreachable(action, why, "check the address and login in HTTPS_PROXY, and that the proxy allows AWS")
+    is_denied = any(f"Tunnel connection failed: {status}" in why for status in PROXY_DENIALS)
+    hint = "check the address and login in HTTPS_PROXY, and that the proxy allows AWS"
+    return Unreachable(action, why, hint).as_outage(when=not is_denied)
 
 
 def _certificate_hint(code: int, ca_bundle: CaBundle | None) -> str:

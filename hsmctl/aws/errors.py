@@ -173,7 +173,9 @@ def aws_errors(action: str) -> Iterator[None]:
     except boto.ProxyConnectionError as error:
         raise proxy_error(action, error) from error
     except boto.BotoCoreError as error:
-        raise Unreachable(action, one_line(error), "check the network and the endpoint, then try again") from error
+        is_lost = isinstance(error, boto.ConnectionError | boto.HTTPClientError | boto.IncompleteReadError)
+        hint = "check the network and the endpoint, then try again"
+        raise Unreachable(action, one_line(error), hint).as_outage(when=is_lost) from error
     except ResponseParserError:
         raise not_from_aws(action) from None
     except _UNTRANSLATED as error:
@@ -256,7 +258,8 @@ def convert_client_error(action: str, error: ClientError, renewal: str) -> Hsmct
     hint = "try again in a minute; if it lasts, ask AWS Support"
     if not _is_transient(code, status):
         hint = f"AWS refuses this request as it is; look up {code} in the API reference of {action}"
-    return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint)
+    may_pass = _is_transient(code, status) or code == _SERVICE_ERROR
+    return Unreachable(f"{action} failed", f"{code} after {tries}: {why}", hint).as_outage(when=may_pass)
 
 
 def is_refused_as_sent(error: HsmctlError) -> bool:

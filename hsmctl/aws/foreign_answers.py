@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from botocore.awsrequest import AWSResponse
     from botocore.model import OperationModel
 
+PROXY_DENIALS = (401, 403, 407)
+"""The HTTP statuses with which a proxy forbids a request. Its other failures may pass."""
 _HTML = (b"<!doctype html", b"<html")
 _REQUEST_IDS = ("x-amzn-requestid", "x-amz-request-id")
 
@@ -22,7 +24,8 @@ _REQUEST_IDS = ("x-amzn-requestid", "x-amz-request-id")
 def not_from_aws(action: str, status: int | None = None) -> Unreachable:
     """Return the error for a response that is not AWS's. It omits the body, which can hold secrets."""
     why = "the answer is not a valid AWS response" + (f" (HTTP {status})" if status else "")
-    return Unreachable(action, why, "check the proxy (HTTPS_PROXY, NO_PROXY) and the endpoint URL")
+    hint = "check the proxy (HTTPS_PROXY, NO_PROXY) and the endpoint URL"
+    return Unreachable(action, why, hint).as_outage(when=status not in PROXY_DENIALS)
 
 
 def refuse_foreign(http_response: AWSResponse, parsed: Mapping[str, Any], model: OperationModel, **_: object) -> None:

@@ -118,4 +118,4 @@ class Silences:
             if not self._has_answered:  # a larger --timeout would not help
                 error = TimedOut(what, f"timed out after {silence:.0f} s of silence", fix, fix=fix)
             self._dead[endpoint] = (now + DEAD_FOR_SECONDS, error)
-        raise error from failure
+        raise error.as_outage() from failure

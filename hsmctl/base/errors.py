@@ -25,7 +25,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from enum import IntEnum
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from hsmctl.base.command import Command
 
@@ -54,12 +54,19 @@ class HsmctlError(Exception):
     exit_code = ExitCode.UNKNOWN
     reason: str | None = None
     """A stable word by which scripts tell errors with one exit code apart."""
+    is_outage = False
+    """Whether AWS did not answer for a cause that may pass: a lost connection, throttling or an error of its server."""
 
     def __init__(self, what: str, why: str = "", hint: str = "") -> None:
         super().__init__(what + ": " + why if why else what)
         self.what = what
         self.why = why
         self.hint = hint
+
+    def as_outage(self, *, when: bool = True) -> Self:
+        """Set `is_outage`, and return the error."""
+        self.is_outage = when
+        return self
 
     def describe(self) -> dict[str, str | int]:
         """Return the error as JSON values for another process, which calls `restore_error`."""

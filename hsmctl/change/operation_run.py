@@ -17,6 +17,8 @@ from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from functools import partial
+from typing import TypeVar
 
 from hsmctl.aws.account import Account
 from hsmctl.aws.cluster import next_command
@@ -24,6 +26,7 @@ from hsmctl.aws.errors import CloudHsmRefusal
 from hsmctl.base.clock import Clock, raise_if_stopped
 from hsmctl.base.command import Blank, Command
 from hsmctl.base.errors import Conflict, Denied, DeviceError, HsmctlError, Unreachable, UsageError
+from hsmctl.base.polling import DuringOutage, outlast_outage
 from hsmctl.change.playbook import Playbook, Runner
 from hsmctl.change.rules.event import (
     ENDED_EARLY,
@@ -50,6 +53,7 @@ from hsmctl.change.safety import OperationChecks, with_resuming_advice
 from hsmctl.change.storage import Journal
 
 _logger = logging.getLogger(__name__)
+T = TypeVar("T")
 
 _PAUSE_SECONDS = 5.0
 _CHECKS_VALID = timedelta(minutes=5)
@@ -131,28 +135,44 @@ class OperationRun:
             check_times: dict[int, datetime] = {}
             for _ in range(_MOST_CHECKS):
                 began = self.clock.now()
-                before = self._prepare(record, runner, results, check_times)
+                before = yield from self._prepare(record, runner, results, check_times)
                 checked_at = min((began, *check_times.values()))
                 if not runner.fresh_checks or self.clock.now() - checked_at < _CHECKS_REPEATED:
                     break
             raise_if_stopped()  # the checks can take minutes
             number = record.number
-            self._record("step-started", number=number, action=record.step.action, before=before)
-            self._confirm_lock(record)
+            announce = partial(self._record, "step-started", number=number, action=record.step.action, before=before)
+            yield from self._call(record, announce, is_wait=record.only_waits)
+            yield from self._confirm_lock(record)
             yield StepStarted(number, record.step)
             step_results = yield from self._attempt(record, runner, {**results, **before}, checked_at)
         self._record("step-done", number=record.number, found=dict(step_results))
         yield StepDone(record.number, step_results)
         return step_results
 
-    def _confirm_lock(self, record: StepRecord) -> None:
+    def _call(self, record: StepRecord, call: Callable[[], T], *, is_wait: bool) -> Generator[Event, None, T]:
+        """Return the value of `call`. As part of a wait it is repeated during an outage, which counts as a pause."""
+        if not is_wait:
+            return call()
+        began = self.clock.now()
+        waiting = outlast_outage(call, self.clock)
+        while True:
+            try:
+                text = next(waiting)
+            except StopIteration as end:
+                value: T = end.value
+                return value
+            self.checks.note_pause()
+            yield StepProgress(record.number, text, self.clock.now() - began)
+
+    def _confirm_lock(self, record: StepRecord) -> Generator[Event, None, None]:
         """Check that the lock is still held.
 
         This comes after `step-started` is recorded, so that a machine which takes the lock later is sure to see that
         record.
         """
         try:
-            self.confirm_lock()
+            yield from self._call(record, self.confirm_lock, is_wait=record.only_waits)
         except HsmctlError as error:
             self._record("step-failed", number=record.number, error=str(error), certain=not record.changed)
             raise
@@ -206,8 +226,10 @@ class OperationRun:
             # Counted from now: a machine that slept may have sent the request long after the step's recorded start.
             deadline = self.clock.monotonic() + runner.late
             results_and_before = {**results, **record.before}
+            has_waited = False
             while True:
-                step_results = runner.look(record.step, results_and_before)
+                look = partial(runner.look, record.step, results_and_before)
+                step_results = yield from self._call(record, look, is_wait=has_waited)
                 if step_results is not None:
                     return step_results
                 seconds_left = deadline - self.clock.monotonic()
@@ -216,6 +238,7 @@ class OperationRun:
                 text = f"the earlier request may still complete; retrying in {seconds_left:.0f} s"
                 yield StepProgress(record.number, text, timedelta())
                 self.clock.sleep(min(seconds_left, _PAUSE_SECONDS))
+                has_waited = True
         if record.step.effect is Effect.WAIT:
             return None
         raise Conflict(
@@ -229,12 +252,21 @@ class OperationRun:
 
     def _prepare(
         self, record: StepRecord, runner: Runner, results: StepResults, check_times: dict[int, datetime]
-    ) -> StepResults:
+    ) -> Generator[Event, None, StepResults]:
         """Refuse the step if a check fails, and return what to store at its start."""
+
+        def check() -> None:
+            try:
+                self._end_if_overtaken()
+                self._read_secrets(record, runner)
+                self._check(record, results, check_times)
+            except HsmctlError:
+                check_times.clear()  # no check from before an outage counts after it
+                raise
+
+        has_waiting_check = any(planned.marks.waits_for for planned in record.step.preconditions)
         try:
-            self._end_if_overtaken()
-            self._read_secrets(record, runner)
-            self._check(record, results, check_times)
+            yield from self._call(record, check, is_wait=record.only_waits or has_waiting_check)
             if runner.before:
                 return runner.before(record.step, {**results, **record.before})
         except HsmctlError as error:
@@ -329,11 +361,16 @@ class OperationRun:
         step = record.step
         began = self.clock.now()
         are_checks_slow = False
+        had_outage = False
         while True:
             try:
                 text = next(run)
             except StopIteration as end:
+                if had_outage and record.number < len(self.operation.steps):  # the next step needs a team's bucket
+                    with suppress(HsmctlError):  # that step reports it
+                        yield from self._call(record, self.confirm_lock, is_wait=True)
                 return dict(end.value or {})
+            had_outage |= isinstance(text, DuringOutage) and record.only_waits
             yield StepProgress(record.number, text, self.clock.now() - began, step.usual)
             if isinstance(text, AfterPause):
                 if are_checks_slow:  # every further quorum token would expire during them too

@@ -23,7 +23,7 @@ from hsmctl.base.command import SAME_CLUSTER, Blank, Command
 from hsmctl.base.errors import Conflict, HsmctlError, Unreachable, UsageError
 from hsmctl.base.evidence import Failed
 from hsmctl.base.fanout import fan_out as in_parallel
-from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.clients import has_client_host
 from hsmctl.base.text_format import list_names, pluralize
 from hsmctl.change.operations import Runner
@@ -485,7 +485,8 @@ class Hsms(Service):
             deadline = min(order.sent_by, self.clock.now()) + grace
             if self.clock.now() >= deadline or arrival(order):
                 continue
-            while not (hsm := arrival(order)) and self.clock.now() < deadline:
+            look = partial(arrival, order)
+            while not (hsm := (yield from outlast_outage(look, self.clock))) and self.clock.now() < deadline:
                 yield f"an earlier order in {order.zone} may still complete; waiting until {deadline:%H:%M:%S} UTC"
                 self.clock.sleep(max(1.0, self.connection.poll_interval))
             if hsm and hsm.zone != zone:
@@ -627,12 +628,14 @@ class Hsms(Service):
         deletion = HsmDeletion.of(step.inputs)
         zone = deletion.zone
         awaited = {deletion.hsm}
-        hsms_by_id = {hsm.hsm_id: hsm for hsm in self.account.cluster(results["cluster_id"]).hsms if hsm.zone == zone}
+        read_cluster = partial(self.account.cluster, results["cluster_id"])
+        cluster = yield from outlast_outage(read_cluster, self.clock)
+        hsms_by_id = {hsm.hsm_id: hsm for hsm in cluster.hsms if hsm.zone == zone}
         if not awaited & hsms_by_id.keys():
             # An earlier version may have deleted CloudHSM's replacement, which has another id.
             awaited = {hsm_id for hsm_id, hsm in hsms_by_id.items() if hsm.state is HsmState.DELETE_IN_PROGRESS}
         cluster = yield from self._poll_until(
-            lambda: self.account.cluster(results["cluster_id"]),
+            read_cluster,
             lambda cluster: _are_gone(cluster, awaited),
             lambda cluster: _progress_text(cluster, zone),
         )

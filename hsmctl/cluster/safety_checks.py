@@ -7,7 +7,7 @@ Whether a deletion destroys the last copy of a key is decided in `sync`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TypeVar
@@ -213,11 +213,13 @@ class SafetyChecks(Service):
         """Wait up to ten minutes until each working HSM has a key count from after `since`."""
         working_ids = {hsm.hsm_id for hsm in staying_hsms(cluster, (), self.failures(cluster).failed_ids)}
         deadline = self.clock.monotonic() + _NEW_METRICS_WITHIN.total_seconds()
+        late_ids: Collection[str] = ()
         while True:
             samples = self._key_counts(cluster)
-            if isinstance(samples, Failed):
+            if not isinstance(samples, Failed):
+                late_ids = safety_checks.counted_before(since, working_ids, samples.value, self.clock.now())
+            elif not samples.error.is_outage:  # an outage ends no wait that has begun
                 return
-            late_ids = safety_checks.counted_before(since, working_ids, samples.value, self.clock.now())
             if not late_ids or self.clock.monotonic() >= deadline:
                 return
             PROGRESS.debug("waiting for CloudWatch to count the keys of %s again", pluralize(len(late_ids), "HSM"))

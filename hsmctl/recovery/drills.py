@@ -22,7 +22,7 @@ from hsmctl.aws.cluster import Backup, Cluster
 from hsmctl.base.asking import Asking, asking
 from hsmctl.base.command import SAME_CLUSTER, Command
 from hsmctl.base.errors import Conflict, HsmctlError
-from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.settings.hints import SET_PRICE
 from hsmctl.base.text_format import elapsed_text, instant, pluralize
 from hsmctl.change.operations import Playbook, Runner
@@ -416,7 +416,7 @@ class Drills(Service):
             base: The result so far, with the drill's ids and times but no verdict.
         """
         client = DrillHostInputs.of(step.inputs)
-        cluster = self.account.cluster(base.temporary_cluster)
+        cluster = yield from outlast_outage(partial(self.account.cluster, base.temporary_cluster), self.clock)
         manifest = read_manifest(Path(base.manifest), base.manifest_sha256)
         yield f"running cloudhsm-cli on {client.host}"
         restored = self.use(DrillReader).read(client.host, cluster, manifest, own_file=bool(client.own_file))

@@ -47,6 +47,7 @@ class BucketFailed(HsmctlError):
             hint = (cause.hint or "try again") + "; " + _OFFLINE_HINT
         super().__init__(f"shared state {url}", why, hint)
         self.exit_code = cause.exit_code
+        self.is_outage = cause.is_outage
 
 
 class BucketAccess:

@@ -38,6 +38,8 @@ _WAITS_FOR_AWS = (
     *("wait-key-store", "wait-kms-key"),
 )
 """The actions, as the journal stores them, during which AWS is still working on a request."""
+_OTHER_WAITS = ("wait-counts", "wait-csr", "wait-key-copy", "wait-maintenance", "wait-successor")
+"""The actions that wait for something that AWS does by itself."""
 
 
 class OperationFailed(Conflict):
@@ -100,6 +102,11 @@ class StepRecord:
     def waits_for_aws(self) -> bool:
         """Whether it waits until AWS has carried out a request."""
         return self.step.action in _WAITS_FOR_AWS
+
+    @property
+    def only_waits(self) -> bool:
+        """Whether it does nothing but wait for AWS."""
+        return self.waits_for_aws or self.step.action in _OTHER_WAITS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,7 +20,7 @@ from hsmctl.aws.cluster import Cluster, Hsm, HsmState
 from hsmctl.aws.errors import CloudHsmRefusal, is_refused_as_sent
 from hsmctl.base.command import Command
 from hsmctl.base.errors import Conflict, HsmctlError, NotFound, Partial
-from hsmctl.base.polling import Wait, poll_until
+from hsmctl.base.polling import Wait, outlast_outage, poll_until
 from hsmctl.base.time_limit import end_of_limit
 from hsmctl.change.operations import Playbook, Runner
 from hsmctl.change.playbook import Run
@@ -329,12 +329,14 @@ class HsmRepairs(Service):
         if left_over_id is None:
             return {}
         deadline = self.clock.now() + FIRST_METRICS
-        while not (counts := self.use(SafetyChecks).counts(self.account.cluster(cluster_id))).holds:
-            if self.clock.now() >= deadline:
+        while True:
+            cluster = yield from outlast_outage(partial(self.account.cluster, cluster_id), self.clock)
+            counts = self.use(SafetyChecks).counts(cluster)
+            if counts.holds or self.clock.now() >= deadline:
                 break
             yield counts.why
             self.clock.sleep(max(1.0, self.connection.poll_interval))
-        situation, _ = self._check_cluster(cluster_id)
+        situation, _ = yield from outlast_outage(partial(self._check_cluster, cluster_id), self.clock)
         status = Command("status", cluster=cluster_id)
         for hsm in situation.failed_hsms:
             if hsm.hsm_id != left_over_id:
@@ -483,7 +485,8 @@ class HsmRepairs(Service):
         while True:
             pause = max(1.0, _POLLS_BETWEEN_CHECKS * self.connection.poll_interval)
             self.clock.sleep(max(0.0, min(pause, (deadline - self.clock.now()).total_seconds())))
-            situation, report = self._check_cluster(results["cluster_id"])
+            check = partial(self._check_cluster, results["cluster_id"])
+            situation, report = yield from outlast_outage(check, self.clock)
             hsm = next((hsm for hsm in existing_hsms(situation.cluster) if hsm.hsm_id == inputs.faulty), None)
             if not _key_trouble(situation, report):
                 outcome = "every HSM has the key now, so none was bought or deleted"
