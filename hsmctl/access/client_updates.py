@@ -347,18 +347,23 @@ class ClientUpdates(Service):
         if ClusterAddresses.of(step.inputs).cluster_addresses is None:
             return step_results
         cluster = yield from outlast_outage(partial(self.account.cluster, results["cluster_id"]), self.clock)
-        hsms = _remaining_hsms(cluster, ())
-        if not hsms:  # a parked cluster has no addresses to configure
+        if not _remaining_hsms(cluster, ()):  # a parked cluster has no addresses to configure
             return step_results
         yield "reading the client hosts"
-        hosts = yield from outlast_outage(partial(self._read_and_classify_hosts, cluster), self.clock)
+        report = yield from outlast_outage(partial(self._final_report, cluster, step, results), self.clock)
+        return {**step_results, **report}
+
+    def _final_report(self, cluster: Cluster, step: Step, results: StepResults) -> StepResults:
+        """Read the hosts, store their problems, and return what the plan says about them."""
+        hsms = _remaining_hsms(cluster, ())
+        hosts = self._read_and_classify_hosts(cluster)
         required = ReportInputs.of(step.inputs)
         left_behind = self._hosts_without_valid_address(cluster, hsms, hosts, required)
         self._store_problems(cluster, hsms, hosts, left_behind)
         self.use(KeyAvailability).remember(cluster, hosts.states)
         for state in hosts.states:  # another cluster can get the addresses that a host had before
             self.use(ExpectedClients).remember(state)
-        step_results = {**step_results, **_host_results(cluster, hsms, hosts)}
+        step_results = {**_host_results(cluster, hsms, hosts)}
         if step.action == ClusterAction.FINISH_REPAIR:
             step_results |= self.use(NewHsmReach).test(cluster, list(hosts.entries), results)
         if left_behind and required.required_hosts and not required.allow_stale:
